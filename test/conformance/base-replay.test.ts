@@ -21,7 +21,7 @@ process.env['DROVER_SKIP_SELF_CHECK'] = '*'
 const WAIT_MS = 60_000
 /** What a cluster asks without depending on it. Any other call that the recording lacks fails the test. */
 const OPTIONAL_CALLS =
-  /^(eth_(call|estimateGas|getLogs|maxPriorityFeePerGas|getProof|getBlockAccessList|subscribe)|debug_getRawBlockAccessList|hardhat_metadata|net_version|trace_(get|replayTransaction)|web3_sha3|debug_executionWitnessByBlockHash)$/
+  /^(eth_(call|callMany|estimateGas|getLogs|maxPriorityFeePerGas|getProof|getBlockAccessList|subscribe)|debug_getRawBlockAccessList|hardhat_metadata|net_version|trace_(call|filter|get|replayTransaction)|web3_sha3|debug_executionWitnessByBlockHash)$/
 
 /** The recording of March 2026 is older than the probes of the node's dialect and of its kind of chain. */
 const LATER_PROBES = /^(debug_traceCall|eth_fillTransaction|eth_getFinalizedHeader|eth_getHeaderByNumber)$/

@@ -1,7 +1,7 @@
 /**
  * Compares `eth_callMany` and `eth_getAccountInfo` with reth, on a short chain that geth builds. The edge cases run
  * against recorded responses of reth 2.5.1, and `UPDATE=1` records them again from such a DROVER_RETH. Drawn requests run
- * against any DROVER_RETH, apart from what later releases have changed.
+ * against any DROVER_RETH, in its dialect.
  */
 import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -16,19 +16,16 @@ import { type JsonRpcResponse, rpcCall } from '#test/support/json-rpc.ts'
 import { needs, RETH } from '#test/support/prerequisites.ts'
 import { sized } from '#test/support/size.ts'
 import { CONTRACTS, COUNTER, drawnParams, EDGE_CASES, OTHER, PAYER } from './call-many-requests.ts'
-import { createExecutedChain, senderTo } from './executed-chain.ts'
+import { overHttp } from '#test/differential/parity/compare.ts'
+import { parityDialectOf } from '#test/differential/parity/dialect.ts'
+import { createExecutedChain, type ExecutedChain, senderTo } from './executed-chain.ts'
 
 const RECORDED = join(import.meta.dirname, 'testdata', 'reth-call-many.json')
 const DRAWN = sized(500, 5_000)
 /** reth 2.12 rejects a call that creates a contract and has blobs or authorizations. */
 const REJECTED_CREATION = /is a create transaction|authorization list has invalid fields/
-/** The errors that reth 2.12 words in another way, each as a pattern for the JSON of both releases. */
-const REWORDED = [
-  /execution reverted: (panic: .*?\(0x\w+\)|generic panic|assert\(false\)|unknown panic code: \w+|(arithmetic|division or|enum over|invalid encoded|out-of-bounds|out of memory|uninitialized)[^"]*)(?=")/g,
-  /EVM error: Stack(Over|Under)flow/g,
-  /out of (gas|memory): [^"]*memory expansion[^"]*/g,
-  /"code":-3200[03](?=,"message":"[^"]*missing blob hashes)/g,
-]
+/** It also has another code for one error. */
+const RECODED = /"code":-3200[03](?=,"message":"[^"]*missing blob hashes)/
 
 test("eth_callMany and eth_getAccountInfo give reth's responses", needs('geth'), async (t) => {
   const net = await Devnet.start({
@@ -37,7 +34,8 @@ test("eth_callMany and eth_getAccountInfo give reth's responses", needs('geth'),
   })
   t.after(() => net.stop())
   const reth = RETH === undefined ? undefined : await net.addNode({ kind: 'reth' })
-  const send = await buildChain(net)
+  const chain = await buildChain(net)
+  const send = senderTo(chain.rpcHandler())
   const ours = async (method: string, params: readonly unknown[]) => outcomeOf(await send(method, params))
 
   if (reth !== undefined && process.env['UPDATE'] === '1') {
@@ -62,13 +60,17 @@ test("eth_callMany and eth_getAccountInfo give reth's responses", needs('geth'),
   })
 
   await t.test(`${DRAWN} drawn requests`, needs('reth-binary'), async (part) => {
+    const inItsDialect = senderTo(
+      chain.rpcHandler(undefined, await parityDialectOf(overHttp(reth?.http ?? ''))),
+    )
+    const textOf = (outcome: object) => JSON.stringify(outcome).replace(RECODED, '')
     let executed = 0
     const agrees = async (params: readonly unknown[]): Promise<void> => {
       const expected = outcomeOf(await rpcCall(reth?.http ?? '', 'eth_callMany', params))
       if (REJECTED_CREATION.test(JSON.stringify(expected))) return
 
       if ('result' in expected) executed++
-      assert.equal(withoutRewording(await ours('eth_callMany', params)), withoutRewording(expected))
+      assert.equal(textOf(outcomeOf(await inItsDialect('eth_callMany', params))), textOf(expected))
     }
     await fc.assert(fc.property(drawnParams, agrees), { numRuns: DRAWN })
     part.diagnostic(`${executed} have a result`)
@@ -76,8 +78,8 @@ test("eth_callMany and eth_getAccountInfo give reth's responses", needs('geth'),
   })
 })
 
-/** Builds an empty block, and two with three calls of the counter and a withdrawal. Returns a replica at the last. */
-async function buildChain(net: Devnet): Promise<ReturnType<typeof senderTo>> {
+/** Builds an empty block, and two with three calls of the counter and a withdrawal. Executes them. */
+async function buildChain(net: Devnet): Promise<ExecutedChain> {
   const payer = new Wallet('payer')
   const chain = createExecutedChain(readFileSync(net.genesisFile, 'utf8'))
   for (const length of [0, 3, 3]) {
@@ -87,14 +89,7 @@ async function buildChain(net: Devnet): Promise<ReturnType<typeof senderTo>> {
     const rlp = (await net.nodes[0]?.rpc('debug_getRawBlock', toHex(number))) as Hex
     chain.add(decodeRlpAt(fromHex(rlp), 0).item, true)
   }
-  return senderTo(chain.rpcHandler())
-}
-
-function withoutRewording(outcome: object): string {
-  return REWORDED.reduce(
-    (text, pattern, i) => text.replace(pattern, `reworded ${i}`),
-    JSON.stringify(outcome),
-  )
+  return chain
 }
 
 /** Only the code counts if the parameters cannot be decoded, because Drover words that error as geth does. */

@@ -17,6 +17,7 @@ import type { Reply } from '#ethereum/rpc/compare/calls.ts'
 import { judge } from '#ethereum/rpc/compare/judge.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
 import { probeCalls, probeTransactions } from '#master/profile/probe-dialect.ts'
+import { probeCallMany, probeParityCalls } from '#master/profile/probe-parity.ts'
 import { needs, testData } from '#test/support/prerequisites.ts'
 import { createExecutedChain, type ExecutedChain, senderTo } from './executed-chain.ts'
 
@@ -150,7 +151,12 @@ test('the probes observe each trait in a replica that has it, and no other', nee
         (await send(method, params)) as RpcOutcome,
     }
 
-    const observed = { ...(await probeCalls(client)), ...(await probeTransactions(client, 'reth')) }
+    const observed = {
+      ...(await probeCalls(client)),
+      ...(await probeTransactions(client, 'reth')),
+      ...(await probeParityCalls(client)),
+      ...(await probeCallMany(client)),
+    }
     assert.deepEqual(Object.keys(observed).sort(), DIALECT_TRAITS.toSorted())
     assert.deepEqual(traitsOf(withTraits(GETH_DIALECT, observed)), traitsOf(dialect))
   }

@@ -33,8 +33,35 @@ const BITS = {
   noFeeHeadroom: 1 << 10,
   /** A header has the `size` of its block. */
   headerSize: 1 << 11,
-  /** In reth's format of traces, `trace_get` takes a trace address instead of a position in the list. */
+
+  // The traits of `trace_*` in reth's format and of `eth_callMany` are differences from reth 2.5.1.
+
+  /** `trace_get` takes a trace address instead of a position in the list. */
   traceGetByAddress: 1 << 12,
+  /** Every halt has Parity's label, such as `Stack underflow`, and none has revm's name. */
+  parityErrors: 1 << 13,
+  /** A creation that reverts has the result of a call. */
+  revertedCreationOutput: 1 << 14,
+  /** A SELFDESTRUCT has its addresses and balance even if it changes nothing (EIP-6780). */
+  selfDestructToSelf: 1 << 15,
+  /** `stateDiff` marks every new account with `+` and every deleted one with `-`, and shows delegations. */
+  addedAndRemovedAccounts: 1 << 16,
+  /** `vmTrace` has the effects of each instruction, instead of the gas and the memory before it. */
+  vmTraceEffects: 1 << 17,
+  /** The result of `trace_replayTransaction` has `transactionHash`. */
+  replayHasHash: 1 << 18,
+  /** The replay of an unknown transaction is null, and that of an unknown block fails, instead of the reverse. */
+  unknownReplayIsNull: 1 << 19,
+  /** The default `mode` of `trace_filter` is `intersection`. */
+  filterIntersects: 1 << 20,
+  /** `trace_callMany` takes overrides. */
+  callManyOverrides: 1 << 21,
+  /** The calls of `eth_callMany` and of `trace_callMany` share one gas cap. */
+  sharedGasCap: 1 << 22,
+  /** `eth_callMany` describes a panic as geth does. */
+  gethPanics: 1 << 23,
+  /** `eth_callMany` has the halts of evm2, where a DUP can underflow, and memory is charged before its limit applies. */
+  evm2Halts: 1 << 24,
 } as const
 
 export type DialectTrait = keyof typeof BITS

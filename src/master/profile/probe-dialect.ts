@@ -7,11 +7,9 @@ import type { JsonObject } from '#ethereum/chain/codec/json-fields.ts'
 import type { ObservedTraits } from '#ethereum/chain/dialect.ts'
 import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 import { systemTypeOf } from '#ethereum/chain/transaction/system-types.ts'
-import { isPlainObject } from '#ethereum/rpc/decode/go-struct.ts'
-import type { ExecutionClient } from '#master/client/client.ts'
+import { probeParityTransaction } from './probe-parity.ts'
+import { type Client, firstOf, objectOf, resultOf } from './probe-results.ts'
 import { NOBODY } from './probe-settings.ts'
-
-type Client = Pick<ExecutionClient, 'request'>
 
 const EMPTY_ACCOUNT = `0x${'d2'.repeat(20)}`
 /** The code of the traced call. */
@@ -24,7 +22,7 @@ const CODE = [
 const CALL = { from: NOBODY, to: NOBODY, gas: '0x7a120' }
 
 /**
- * Observes the form of transactions and receipts, and what `trace_get` selects.
+ * Observes the form of transactions and receipts, and that of their traces.
  *
  * @param traceFormat the format of the node's trace_* methods, if it has them
  * @returns undefined if the latest block has no transactions
@@ -43,7 +41,7 @@ export async function probeTransactions(
 
   const traits = {
     noTransactionTimestamp: !('blockTimestamp' in first),
-    ...(traceFormat === 'reth' && (await probeTraceGet(client, first['hash']))),
+    ...(traceFormat === 'reth' && (await probeParityTransaction(client, first))),
   }
 
   // If the first transaction is an OP Stack deposit, also observe the fields that it and its receipt have.
@@ -75,17 +73,6 @@ export async function probeCalls(client: Client): Promise<ObservedTraits> {
     ...flatCallTraits(await trace('flatCallTracer', {}), frame),
     ...fillTraits(await resultOf(client, 'eth_fillTransaction', unfilled), latest),
   }
-}
-
-/** Finds the argument that selects a transaction's outermost call: its empty address, or its position. */
-async function probeTraceGet(client: Client, hash: unknown): Promise<ObservedTraits> {
-  const selectsOutermost = async (path: readonly string[]): Promise<boolean> => {
-    const address = objectOf(await resultOf(client, 'trace_get', hash, path))?.['traceAddress']
-    return Array.isArray(address) && address.length === 0
-  }
-
-  if (await selectsOutermost([])) return { traceGetByAddress: true }
-  return (await selectsOutermost(['0x0'])) ? { traceGetByAddress: false } : {}
 }
 
 function prestateTraits(result: unknown): ObservedTraits {
@@ -135,17 +122,4 @@ function fillTraits(result: unknown, { baseFeePerGas }: JsonObject): ObservedTra
 
 async function fetchLatest(client: Client): Promise<JsonObject> {
   return objectOf(await resultOf(client, 'eth_getBlockByNumber', 'latest', false)) ?? {}
-}
-
-async function resultOf(client: Client, method: string, ...params: unknown[]): Promise<unknown> {
-  const outcome = await client.request(method, params)
-  return 'result' in outcome ? outcome.result : undefined
-}
-
-function objectOf(value: unknown): JsonObject | undefined {
-  return isPlainObject(value) ? (value as JsonObject) : undefined
-}
-
-function firstOf(list: unknown): unknown {
-  return Array.isArray(list) ? list[0] : undefined
 }

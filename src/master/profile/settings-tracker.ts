@@ -24,6 +24,7 @@ import { retryingClient } from '#master/client/retrying-client.ts'
 import { createNotify } from '#base/lib/notify.ts'
 import type { ProfileTracker } from './tracker.ts'
 import { probeCalls, probeTransactions } from './probe-dialect.ts'
+import { probeCallMany, probeParityCalls } from './probe-parity.ts'
 import { fetchSuggestedTip, probeSettings } from './probe-settings.ts'
 
 const CHECK_INTERVAL_MS = 500
@@ -118,6 +119,9 @@ export class SettingsTracker {
       await probeSettings(this.#client, (name, value) => this.#set(name, value))
       await this.#probeTransactions()
       this.#observe(await probeCalls(this.#client))
+      this.#observe(await probeCallMany(this.#client))
+      if (this.#deps.profile?.now().traceFormat === 'reth')
+        this.#observe(await probeParityCalls(this.#client))
 
       this.#connection = connection
       this.#hasFailed = false

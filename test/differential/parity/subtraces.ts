@@ -1,5 +1,5 @@
 /**
- * The one deviation from reth in the traces of transactions: the place of a vmTrace's subtraces.
+ * The one deviation from reth 2.5 in the traces of transactions: the place of a vmTrace's subtraces.
  *
  * Drover puts each subtrace under the instruction that started it. revm-inspectors queues the finished frames,
  * and gives each call instruction the oldest one, which is another call's once calls nest or a precompile is

@@ -1,13 +1,12 @@
 /**
  * reth's format of `trace_*`, against anvil and reth, and beside geth, which has another. Wherever a cluster lacks the
  * state, its responses must equal those of a replica that has executed the whole chain.
- *
- * The tests against reth need 2.5.1. The traces of 2.12.1 have another format (docs/reference/known-limits.md).
  */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import test from 'node:test'
 import { decodeRlp } from '#ethereum/chain/codec/rlp.ts'
+import { GETH_DIALECT, inDialect } from '#ethereum/chain/dialect.ts'
 import { fromHex } from '#base/lib/bytes.ts'
 import { createExecutedChain, senderTo } from '#test/conformance/executed-chain.ts'
 import { compareWithAnvil } from '#test/differential/parity/anvil.ts'
@@ -20,7 +19,9 @@ import {
   overHttp,
   quantity,
 } from '#test/differential/parity/compare.ts'
+import { parityDialectOf } from '#test/differential/parity/dialect.ts'
 import { createPrograms, type Programs } from '#test/differential/parity/programs.ts'
+import { singleInstructions } from '#test/differential/parity/single-instructions.ts'
 import { withMovedSubtraces } from '#test/differential/parity/subtraces.ts'
 import { startCluster } from '#test/support/cluster.ts'
 import { result } from '#test/support/json-rpc.ts'
@@ -85,13 +86,14 @@ test('traces of adversarial blocks and calls equal those of reth', {
   ...TIMEOUT,
 }, async () => {
   await using stack = new AsyncDisposableStack()
-  const { net, programs, full } = await buildChain(stack, { hasReth: true })
+  const { net, programs, full, dialect } = await buildChain(stack, { hasReth: true })
   const calls = callsAt(programs, [quantity(2), 'latest'])
   for (let number = 0; number <= BLOCKS; number++) calls.push(...(await callsOfBlock(full, number)))
   for (let i = 0; i < 10 * BLOCKS; i++) calls.push(['trace_call', programs.call(), ALL_TYPES, 'latest'])
   calls.push(...singleInstructions())
   const theirs = overHttp(net.nodes[1]?.http ?? assert.fail())
-  assert.deepEqual((await compareCalls(calls, { theirs, ours: full }, withMovedSubtraces)).differences, [])
+  const adjust = inDialect(dialect, 'vmTraceEffects') ? undefined : withMovedSubtraces
+  assert.deepEqual((await compareCalls(calls, { theirs, ours: full }, adjust)).differences, [])
 })
 
 test(
@@ -144,16 +146,19 @@ async function assertEqualsFullReplica(
   const calls = callsAt(programs, [quantity(2), 'latest'])
   for (let number = 0; number <= BLOCKS; number++)
     if (number <= sized(5, BLOCKS) || number === BLOCKS) calls.push(...(await callsOfBlock(full, number)))
+  // Replicas start a filter at block 0 by default, as reth 2.12 does not.
+  calls.push(['trace_filter', { toBlock: '0x2' }])
   const ours = overHttp(url)
   assert.deepEqual((await compareCalls(calls, { theirs: full, ours })).differences, [])
   for (const [method, ...params] of [
     ['trace_block', UNKNOWN],
     ['trace_replayTransaction', UNKNOWN, []],
+    ['trace_replayBlockTransactions', UNKNOWN, ALL_TYPES],
   ] as const)
     assert.deepEqual(await ours(method, params), await full(method, params))
 }
 
-/** Builds a chain of adversarial vectors and random programs on geth. `full` is a replica that has executed it. */
+/** Builds a chain of adversarial vectors and random programs on geth. `full` is a replica that has executed it, in reth's dialect. */
 async function buildChain(
   stack: AsyncDisposableStack,
   { fork = 'osaka', hasReth, emptyBlocks = 0 }: ChainOptions,
@@ -164,7 +169,7 @@ async function buildChain(
   const mixed = createMixedChain('test')
   const net = await Devnet.start({ alloc: { ...mixed.alloc, ...programs.alloc }, fork })
   stack.defer(() => net.stop())
-  if (hasReth) await net.addNode({ kind: 'reth', args: ['--http.api', 'eth,trace'] })
+  const reth = hasReth ? await net.addNode({ kind: 'reth', args: ['--http.api', 'eth,trace'] }) : undefined
   const chain = createExecutedChain(readFileSync(net.genesisFile, 'utf8'))
   for (let number = 1; number <= BLOCKS; number++) {
     const more = await programs.transactions()
@@ -179,7 +184,8 @@ async function buildChain(
     const raw = await net.nodes[0]?.rpc('debug_getRawBlock', quantity(number))
     chain.add(decodeRlp(fromHex(raw as Hex)), false)
   }
-  return { net, programs, full: senderTo(chain.rpcHandler()) }
+  const dialect = reth ? await parityDialectOf(overHttp(reth.http)) : GETH_DIALECT
+  return { net, programs, dialect, full: senderTo(chain.rpcHandler(undefined, dialect)) }
 }
 
 /** Lists traces of calls at these blocks, a filter that spans the start of the feed, and traces of nothing. */
@@ -198,21 +204,10 @@ function callsAt(programs: Programs, blocks: readonly string[]): Call[] {
       ['trace_callMany', Array.from({ length: 6 }, () => [programs.call(), ALL_TYPES]), at],
     ]),
     ['trace_filter', { fromBlock: '0x2', toBlock: '0x7', fromAddress: addresses.slice(1, 30), after: 3 }],
-    ['trace_filter', { toBlock: '0x6', fromAddress: [from], toAddress: addresses, mode: 'intersection' }],
+    [
+      'trace_filter',
+      { fromBlock: '0x0', toBlock: '0x6', fromAddress: [from], toAddress: addresses, mode: 'intersection' },
+    ],
     ['trace_transaction', UNKNOWN],
-    ['trace_replayBlockTransactions', UNKNOWN, ALL_TYPES],
   ]
-}
-
-/** Runs each opcode with too few and with enough operands, in an ordinary and in a static call. */
-function singleInstructions(): Call[] {
-  const outer = `0x${'c0'.repeat(20)}`
-  const inner = `0x${'c1'.repeat(20)}`
-  const caller = `0x5f5f5f5f5f73${inner.slice(2)}61fffff15f5f5f5f73${inner.slice(2)}61fffffa`
-  return Array.from({ length: 256 }, (_, opcode) => opcode.toString(16).padStart(2, '0')).flatMap((opcode) =>
-    [0, 3, 7].map((depth): Call => {
-      const overrides = { [outer]: { code: caller }, [inner]: { code: `0x${'6001'.repeat(depth)}${opcode}` } }
-      return ['trace_call', { to: outer }, ALL_TYPES, 'latest', overrides]
-    }),
-  )
 }

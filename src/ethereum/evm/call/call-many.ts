@@ -1,5 +1,5 @@
 /**
- * Executes the bundles of `eth_callMany` as reth 2.5.1 does. A bundle is a list of calls with its own block
+ * Executes the bundles of `eth_callMany` as reth does. A bundle is a list of calls with its own block
  * overrides. Each call sees the state that all previous ones left, but only the block overrides of its own
  * bundle. The exception is overridden block hashes, which last until the end of the request.
  *
@@ -9,6 +9,7 @@
 import type { Bundle, CallInput, StateOverrides } from '#ethereum/chain/call-input.ts'
 import { checksumAddress } from '#ethereum/chain/codec/checksum.ts'
 import { StagedState } from '#ethereum/chain/delta/staged-state.ts'
+import type { Dialect } from '#ethereum/chain/dialect.ts'
 import { withBlockHashes } from '#ethereum/chain/state-view.ts'
 import { environmentOf } from '#ethereum/evm/environment.ts'
 import {
@@ -21,10 +22,11 @@ import { balanceOf, type MissingOutcome, nonceOf } from '#ethereum/evm/pre-check
 import { changesOfTouched } from '#ethereum/evm/trace/touched-changes.ts'
 import { equalBytes, fromHex } from '#base/lib/bytes.ts'
 import { callEvm } from '#ethereum/revm/evm.ts'
-import type { EvmEnvironment, EvmTransaction } from '#ethereum/revm/evm-values.ts'
+import type { EvmEnvironment, EvmOutcome, EvmTransaction } from '#ethereum/revm/evm-values.ts'
 import type { TouchedAccount } from '#ethereum/revm/run-watcher.ts'
 import type { CallContext } from './call.ts'
 import { overrideEnvironment, readOverrides } from './overrides.ts'
+import type { SharedGas } from './shared-gas.ts'
 
 export type BundleCallResult =
   | { readonly kind: 'returned' | 'reverted'; readonly output: Uint8Array }
@@ -37,7 +39,11 @@ export type CallManyOutcome =
   | (RethError & { readonly bundle: number; readonly call: number })
   | MissingOutcome
 
-type Context = Pick<CallContext, 'view' | 'header' | 'rules' | 'gasMax' | 'pace'>
+interface Context extends Pick<CallContext, 'view' | 'header' | 'rules' | 'gasMax' | 'pace'> {
+  readonly dialect?: Dialect
+  /** Without it, each call may use `gasMax`. */
+  readonly sharedGas?: SharedGas | undefined
+}
 
 const ZERO_ADDRESS = new Uint8Array(20)
 /** The length of a delegation indicator: the prefix, the version and an address (EIP-7702). */
@@ -114,7 +120,7 @@ function applyOverrides(
 function execute(
   input: Bundle['calls'][number],
   block: EvmEnvironment,
-  { view, gasMax, pace }: Context & { readonly view: StagedState },
+  { view, gasMax, pace, dialect, sharedGas }: Context & { readonly view: StagedState },
 ): BundleCallResult | RethError | MissingOutcome {
   const transaction = transactionOf(input, block, { view, gasMax })
   if ('kind' in transaction) return transaction
@@ -122,17 +128,29 @@ function execute(
   const evm = callEvm()
   evm.bind(view, transaction.gasPrice === 0n ? { ...block, baseFee: 0n } : block, pace)
   const touched: TouchedAccount[] = []
-  const outcome = evm.call(transaction, {
-    touched: { hasCodes: true, account: (account) => void touched.push(account) },
-    hasRevmHalts: true,
-    isFree: block.chain === undefined, // the fees of other chains cannot be turned off
-  })
+  const gas = sharedGas?.admit(transaction.gas) ?? transaction.gas
+  const outcome = evm.call(
+    { ...transaction, gas },
+    {
+      touched: { hasCodes: true, account: (account) => void touched.push(account) },
+      hasRevmHalts: true,
+      isFree: block.chain === undefined, // the fees of other chains cannot be turned off
+    },
+  )
   if (outcome.kind === 'missing') return outcome
+  if (sharedGas?.isCapped && lacksGas(outcome)) return rethErrors.gasCapExceeded(sharedGas.message)
   if (outcome.kind === 'invalid') return rethRejection(outcome.reason)
 
+  sharedGas?.charge(outcome.gasUsed)
   view.apply(changesOfTouched(touched))
-  if (outcome.kind === 'halt') return { kind: 'halted', reason: rethHaltText(outcome) }
+  if (outcome.kind === 'halt') return { kind: 'halted', reason: rethHaltText(outcome, dialect) }
   return { kind: outcome.kind === 'success' ? 'returned' : 'reverted', output: outcome.output }
+}
+
+/** Returns true if a call could not pay its intrinsic gas, or has run out of gas. */
+function lacksGas(outcome: EvmOutcome): boolean {
+  if (outcome.kind === 'invalid') return rethRejection(outcome.reason) === rethErrors.gasTooLow
+  return outcome.kind === 'halt' && outcome.reason.startsWith('OutOfGas')
 }
 
 /**

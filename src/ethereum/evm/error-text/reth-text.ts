@@ -1,4 +1,5 @@
 /** The errors of `eth_callMany`, with the messages and codes of reth 2.5.1. geth has no such method. */
+import { type Dialect, inDialect } from '#ethereum/chain/dialect.ts'
 import type { Halted } from '#ethereum/revm/evm-values.ts'
 import { memoryEnd } from './size-text.ts'
 
@@ -23,10 +24,12 @@ export const rethErrors = {
   ),
   bothStates: (address: string) =>
     invalidParams(`account ${address.toLowerCase()} has both 'state' and 'stateDiff'`),
+  gasCapExceeded: invalidInput,
   chainId: invalidInput('invalid chain ID'),
   delegationLength: invalidParams('Invalid bytecode: Eip7702 is not 23 bytes long'),
   delegationVersion: invalidParams('Invalid bytecode: Unsupported Eip7702 version.'),
   feeCapTooLow: invalidInput('max fee per gas less than block base fee'),
+  gasTooLow: invalidInput('intrinsic gas too low'),
   noBlobHashes: rejected('blob transaction missing blob hashes'),
   noFunds: (have: bigint | string, want: bigint | string) =>
     rejected(`insufficient funds for gas * price + value: have ${have} want ${want}`),
@@ -35,7 +38,7 @@ export const rethErrors = {
 
 /** Patterns of revm's messages for an invalid transaction, each with the error that reth returns for it. */
 const REJECTIONS: readonly (readonly [RegExp, (...found: string[]) => RethError])[] = [
-  [/^(call gas cost|gas floor)/, () => invalidInput('intrinsic gas too low')],
+  [/^(call gas cost|gas floor)/, () => rethErrors.gasTooLow],
   [/^transaction gas limit/, () => invalidInput('intrinsic gas too high')],
   [/^priority fee is greater/, () => rethErrors.tipAboveFeeCap],
   [/^lack of funds \((\d+)\) for max fee \((\d+)\)/, rethErrors.noFunds],
@@ -77,9 +80,21 @@ const OUT_OF_GAS: Readonly<Record<string, string>> = {
   'OutOfGas(InvalidOperand)': 'invalid operand to an opcode',
 }
 
+const STACK_ITEMS_MAX = 1_024
+
+/** Detects a DUP or SWAP with too few stack items, which revm reports as an overflow. */
+export function isHiddenUnderflow({ reason, stackItems }: Pick<Halted, 'reason' | 'stackItems'>): boolean {
+  return reason === 'StackOverflow' && stackItems < STACK_ITEMS_MAX
+}
+
 /** Returns reth's message for a call that has halted. */
-export function rethHaltText({ reason, gasUsed, opcode, operands }: Halted): string {
-  if (reason === 'OutOfGas(MemoryLimit)' && memoryEnd(opcode, operands) > RETH_MEMORY_BYTES_MAX)
+export function rethHaltText(
+  { reason, gasUsed, opcode, operands, stackItems }: Halted,
+  dialect?: Dialect,
+): string {
+  const isEvm2 = inDialect(dialect, 'evm2Halts')
+  if (isEvm2 && isHiddenUnderflow({ reason, stackItems })) return 'EVM error: StackUnderflow'
+  if (!isEvm2 && reason === 'OutOfGas(MemoryLimit)' && memoryEnd(opcode, operands) > RETH_MEMORY_BYTES_MAX)
     return 'out of memory: memory limit exceeded during memory expansion'
   if (reason.startsWith('PrecompileError')) return 'EVM error: PrecompileError'
 

@@ -36,8 +36,8 @@ export interface TraceFilter {
   /** Senders and recipients of a call frame. An empty list matches any address. */
   readonly fromAddresses: readonly Uint8Array[]
   readonly toAddresses: readonly Uint8Array[]
-  /** `union` requires one of the two lists to match, and `intersection` both. */
-  readonly mode: 'union' | 'intersection'
+  /** `union` requires one of the two lists to match, and `intersection` both. Default: that of the node's dialect. */
+  readonly mode: 'union' | 'intersection' | undefined
   /** Number of matching traces to skip. */
   readonly after: number
   readonly count: number
@@ -54,8 +54,8 @@ export function traceFilter(value: unknown, index: number): TraceFilter {
   const addresses = (name: string): Uint8Array[] =>
     listOf(json[name] ?? [], inside(at, name), '[]common.Address').map((one) => address(one, index))
 
-  const { mode = 'union' } = json
-  if (mode !== 'union' && mode !== 'intersection')
+  const { mode } = json
+  if (mode !== undefined && mode !== 'union' && mode !== 'intersection')
     throw failed('invalidParams', `invalid argument ${index}: mode must be union or intersection`)
 
   return {

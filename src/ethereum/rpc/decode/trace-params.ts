@@ -68,7 +68,7 @@ function decodersOf(format: TraceFormat) {
     trace_call: (params: unknown) =>
       readParams(params, required(isGeth ? gethCall : callObject), types, at, ...OVERRIDES),
     trace_callMany(params: unknown) {
-      if (!isGeth) return readParams(params, required(callsWithTypes), at)
+      if (!isGeth) return readParams(params, required(callsWithTypes), at, ...OVERRIDES)
 
       const read = readParams(params, required(gethCalls), at, ...OVERRIDES)
       if (read[0].length > CALLS_MAX) throw failed('clientLimit', `too many calls (limit ${CALLS_MAX})`)

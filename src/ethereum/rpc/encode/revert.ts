@@ -59,11 +59,17 @@ const RETH_PANICS: Record<string, string> = {
   '51': 'called an invalid internal function',
 }
 
-/** Returns reth's message for a revert. reth also takes any other output that is valid UTF-8 as the reason. */
-export function rethRevertMessage(output: Uint8Array): string {
+/**
+ * Returns reth's message for a revert. reth also takes any other output that is valid UTF-8 as the reason.
+ *
+ * @param panics whose descriptions of panics it has
+ */
+export function rethRevertMessage(output: Uint8Array, panics: 'reth' | 'geth' = 'reth'): string {
   const selector = output.length >= 36 ? toHex(output.subarray(0, 4)) : undefined
   const body = output.subarray(4)
   if (selector === PANIC) {
+    if (panics === 'geth') return revertMessage(output)
+
     const code = bigintFrom(body.subarray(0, 32)).toString(16)
     const known = RETH_PANICS[code.padStart(2, '0')]
     return `execution reverted: panic: ${known ?? 'unknown code'} (0x${code.padStart(known ? 2 : 0, '0')})`

@@ -63,6 +63,7 @@ import { fromHex } from '#base/lib/bytes.ts'
 import { toClientParams } from '#ethereum/rpc/dialect/client-params.ts'
 import { type Handler, isResumable, type Methods, PortableResult, type Result } from './handler.ts'
 import { hasTraceFormat } from '#ethereum/rpc/dialect/trace-format.ts'
+import { inDialect } from '#ethereum/chain/dialect.ts'
 import { TRACE_PARAMS } from '#ethereum/rpc/decode/trace-params.ts'
 import { checkGethRange, findStored } from '#replica/rpc/tracers/parity-sources.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
@@ -73,7 +74,11 @@ const FINALITY_TAGS = ['safe', 'finalized'] as const
  * For geth's and reth's variants of `trace_*`, the methods that return null instead of an error for an
  * unknown block or transaction.
  */
-const NULL_IF_UNKNOWN = { reth: /^trace_(transaction|get|replayBlockTransactions)$/, geth: /^trace_/ }
+const NULL_IF_UNKNOWN = {
+  reth: /^trace_(transaction|get|replayBlockTransactions)$/,
+  unknownReplayIsNull: /^trace_(transaction|get|replayTransaction)$/,
+  geth: /^trace_/,
+}
 
 export interface CallOptions extends ReplicaOptions {
   /** The result of web3_clientVersion. */
@@ -327,7 +332,10 @@ function forwardUnstored(call: Call, context: RpcContext): CallResponse {
   const { blocks } = needAt(call, context)
   const notFoundMessage = needsStateAndBlocks ? precheckTrace(call, blocks, context) : undefined
   if (notFoundMessage !== undefined) {
-    if (NULL_IF_UNKNOWN[context.settings.traceFormat].test(call.method)) return success(call, null)
+    const { traceFormat, dialect } = context.settings
+    const isReversed = traceFormat === 'reth' && inDialect(dialect, 'unknownReplayIsNull')
+    if (NULL_IF_UNKNOWN[isReversed ? 'unknownReplayIsNull' : traceFormat].test(call.method))
+      return success(call, null)
     throw failed('server', notFoundMessage)
   }
 

@@ -2,6 +2,8 @@
  * Helpers shared by the methods that run the EVM: they build the call environment with its overrides, enforce
  * the timeout, and map failures to geth's errors.
  */
+import { inDialect } from '#ethereum/chain/dialect.ts'
+import { SharedGas } from '#ethereum/evm/call/shared-gas.ts'
 import { reportedSince } from '#ethereum/chain/fork/reported-rules.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import type { CallContext, CallOutcome } from '#ethereum/evm/call/call.ts'
@@ -144,4 +146,10 @@ export function callFailure(
 /** Returns geth's error for a call that has reverted with this output. */
 export function revertError(output: Uint8Array): RpcError {
   return { code: CODE.reverted, message: revertMessage(output), data: toHex(output) }
+}
+
+/** Returns the gas that a sequence of calls shares, unless each has its own cap in the node's dialect, or there is no cap. */
+export function sharedGasOf({ settings, gasMax }: RpcContext): SharedGas | undefined {
+  const isShared = inDialect(settings.dialect, 'sharedGasCap') && settings.callGasMax !== 0
+  return isShared ? new SharedGas(gasMax) : undefined
 }

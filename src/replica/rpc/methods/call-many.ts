@@ -3,6 +3,7 @@
  * that has it. If the store lacks the state after the selected block, the replica therefore fetches that
  * state from the node and runs the calls itself, as it does for trace_callMany.
  */
+import { type Dialect, inDialect } from '#ethereum/chain/dialect.ts'
 import { type BundleCallResult, callMany } from '#ethereum/evm/call/call-many.ts'
 import { stateBeforeTransaction } from '#ethereum/evm/trace/block-session.ts'
 import { toHex } from '#base/lib/bytes.ts'
@@ -23,7 +24,7 @@ import {
   type RpcContext,
 } from '#replica/rpc/view/rpc-context.ts'
 import { guardPrecompiles } from '#replica/rpc/view/unconfirmed-precompiles.ts'
-import { evmPace } from './call-context.ts'
+import { evmPace, sharedGasOf } from './call-context.ts'
 import { withSourceAt } from './parity-pending.ts'
 import { requireBlock } from '#replica/rpc/tracers/parity-sources.ts'
 
@@ -90,17 +91,23 @@ function callAfterBlock(request: CallManyRequest, context: RpcContext): Run {
 /** Runs the bundles on a state, and returns the result of each call. */
 function resultsAt(state: BlockState, { bundles, overrides }: CallManyRequest, context: RpcContext): Run {
   const output = new CallResults(context)
+  const { dialect } = context.settings
   const outcome = callMany(bundles, overrides, {
     ...state,
     view: guardPrecompiles(context, state, [overrides]),
     gasMax: context.gasMax,
+    sharedGas: sharedGasOf(context),
+    dialect,
     pace: evmPace(context),
     chargeOutput: (bytes) => output.charge(bytes),
   })
 
   switch (outcome.kind) {
     case 'executed':
-      return { output, json: outcome.results.map((results) => results.map(resultJson)) }
+      return {
+        output,
+        json: outcome.results.map((results) => results.map((one) => resultJson(one, dialect))),
+      }
     case 'rejected': {
       const { code, bundle, call, message } = outcome
       throw new RpcFailure({
@@ -113,11 +120,11 @@ function resultsAt(state: BlockState, { bundles, overrides }: CallManyRequest, c
   }
 }
 
-function resultJson(result: BundleCallResult): Json {
+function resultJson(result: BundleCallResult, dialect: Dialect): Json {
   if (result.kind === 'halted') return { error: result.reason }
   return result.kind === 'returned'
     ? { value: toHex(result.output) }
-    : { error: rethRevertMessage(result.output) }
+    : { error: rethRevertMessage(result.output, inDialect(dialect, 'gethPanics') ? 'geth' : 'reth') }
 }
 
 /**

@@ -7,9 +7,9 @@
  */
 import type { BlockOverrides, StateOverrides } from '#ethereum/chain/call-input.ts'
 import { StagedState } from '#ethereum/chain/delta/staged-state.ts'
-import type { TouchedAccount } from '#ethereum/revm/run-watcher.ts'
+import type { ExitedFrame, TouchedAccount } from '#ethereum/revm/run-watcher.ts'
 import { rewardsOf } from '#ethereum/evm/block/block-credits.ts'
-import { type CallContext, createCallRunner } from '#ethereum/evm/call/call.ts'
+import { type CallContext, type CallOutcome, createCallRunner } from '#ethereum/evm/call/call.ts'
 import { environmentOf } from '#ethereum/evm/environment.ts'
 import { balanceOf } from '#ethereum/evm/pre-check.ts'
 import { changesOfTouched } from '#ethereum/evm/trace/touched-changes.ts'
@@ -34,7 +34,7 @@ import {
   PAUSED_BYTES_MAX,
   ScanPaused,
 } from '#replica/rpc/view/rpc-context.ts'
-import { callContext, callMergeRule } from './call-context.ts'
+import { callContext, callMergeRule, sharedGasOf } from './call-context.ts'
 import { withSourceAt } from './parity-pending.ts'
 import { forwardIfPortable } from './portable-trace.ts'
 import {
@@ -123,10 +123,11 @@ export function parityMethods() {
     trace_filter: (params, context) => filterTraces(context, decoders(context).trace_filter(params)),
     trace_replayTransaction: (params, context) => {
       const [hash, types] = decoders(context).trace_replayTransaction(params)
-      const format = context.settings.traceFormat
+      const { traceFormat: format, dialect } = context.settings
+      const mayBeNull = format === 'geth' || inDialect(dialect, 'unknownReplayIsNull')
       return withSource(context, 'request', (source) => {
         const found = source.findTransaction(hash)
-        if (found === undefined && format === 'geth') return null
+        if (found === undefined && mayBeNull) return null
         if (found === undefined) throw failed('server', 'transaction not found')
 
         const replay = source.replay(found.number, found.index)
@@ -143,9 +144,10 @@ export function parityMethods() {
     },
     trace_replayBlockTransactions: (params, context) => {
       const [where, types] = decoders(context).trace_replayBlockTransactions(params)
-      const format = context.settings.traceFormat
+      const { traceFormat: format, dialect } = context.settings
+      const mustExist = inDialect(dialect, 'unknownReplayIsNull')
       return withSourceAt(context, where, (source) => {
-        const number = source.findBlock(where)
+        const number = mustExist ? requireBlock(source, where) : source.findBlock(where)
         if (number === undefined) return null
         if (number === 0) return []
 
@@ -178,6 +180,11 @@ export function parityMethods() {
     },
     trace_callMany: (params, context) => {
       const [pairs, where, state, block] = decoders(context).trace_callMany(params)
+      const { traceFormat, dialect } = context.settings
+      const takesOverrides = traceFormat === 'geth' || inDialect(dialect, 'callManyOverrides')
+      if (!takesOverrides && (params as readonly unknown[]).length > 2)
+        throw failed('invalidParams', 'too many arguments, want at most 2')
+
       const [, , stateOverrides, blockOverrides] = params as readonly unknown[]
       const calls = pairs.map((pair) => ({ ...pair, raw: { ...pair.raw, stateOverrides, blockOverrides } }))
       forwardIfPortable({ method: 'trace_callMany', params }, { calls, state }, context)
@@ -203,7 +210,7 @@ export function parityMethods() {
     { calls, where, state = new Map(), block = {}, isList }: TracedCalls,
     output: TraceOutput,
   ): void {
-    const format = context.settings.traceFormat
+    const { traceFormat: format, dialect } = context.settings
     const isGeth = format === 'geth'
     const rawCalls = calls.map(({ raw }) => raw)
 
@@ -220,14 +227,16 @@ export function parityMethods() {
       // A gas cap (`callGasMax`) of 0 means that the node has none.
       const gasMax = isGeth && context.settings.callGasMax === 0 ? UNCAPPED_GAS : base.gasMax
       const at: CallContext = { ...base, view, pace, gasMax }
+      const shared = isList && !isGeth ? sharedGasOf(context) : undefined
 
       for (const [i, { call, types }] of calls.entries()) {
         if (i > 0) output.out.text(',')
-        const gas = isGeth ? (call.gas ?? gasMax) : gasOf(call, at)
+        const ownGas = isGeth ? (call.gas ?? gasMax) : gasOf(call, at)
+        const gas = shared?.admit(ownGas) ?? ownGas
         const touched: TouchedAccount[] = []
         const tracer = createReplayTracer(
           { format, moved, types, touched },
-          { traced: { gas, spec, chain }, ...output },
+          { traced: { gas, spec, chain, dialect }, ...output },
         )
 
         // In reth's format, a call pays no fees, except on a chain with its own fee rules, which cannot be
@@ -237,13 +246,22 @@ export function parityMethods() {
         start()
         const run = () => runner.call({ ...call, gas }, { ...at, watcher })
         const outcome = isGeth ? runGethCall({ call, index: isList && i }, environment, run) : run()
+        if (shared?.isCapped && lacksGas(outcome, tracer.lastExited())) throw failed('server', shared.message)
 
-        tracer.write(executionResultOf(outcome, context))
+        const result = executionResultOf(outcome, context)
+        shared?.charge(result.gasUsed)
+        tracer.write(result)
         output.budget.endTransaction()
         if (i < calls.length - 1) view.apply(changesOfTouched(touched))
       }
     })
   }
+}
+
+/** Returns true if a call could not pay its intrinsic gas, or its outermost frame has run out of gas. */
+function lacksGas(outcome: CallOutcome, outermost: ExitedFrame | undefined): boolean {
+  if (outcome.kind === 'rejected') return outcome.cause === 'intrinsicGas' || outcome.cause === 'floorGas'
+  return outermost?.reason.startsWith('OutOfGas') === true
 }
 
 function decoders({ settings }: RpcContext) {
@@ -335,8 +353,9 @@ function filterTraces(context: RpcContext, filter: TraceFilter): TraceResult {
   const { last } = progress
   let { next, matched } = progress
 
-  const format = context.settings.traceFormat
-  const matches = matcher(filter)
+  const { traceFormat: format, dialect } = context.settings
+  const mode = filter.mode ?? (inDialect(dialect, 'filterIntersects') ? 'intersection' : 'union')
+  const matches = matcher({ ...filter, mode })
   const wants = involves(filter)
 
   const write = (output: TraceOutput, buffer: SpillBuffer): void => {

@@ -1,7 +1,7 @@
 /**
  * Tracers for the Parity (OpenEthereum) format: `trace`, `stateDiff` and `vmTrace`. Its details are
- * geth's or reth's (docs/develop/traces.md). Unlike in geth's flatCallTracer, the outermost frame
- * excludes the intrinsic gas, the refund and the calldata floor.
+ * geth's, or reth's in the node's dialect (docs/develop/traces.md). Unlike in geth's flatCallTracer, the
+ * outermost frame excludes the intrinsic gas, the refund and the calldata floor.
  */
 import { precompilesOf } from '#ethereum/evm/precompiles.ts'
 import { equalBytes, type Hex, toHex } from '#base/lib/bytes.ts'
@@ -17,10 +17,13 @@ import {
 import type { TraceType } from '#ethereum/rpc/decode/trace-filter.ts'
 import { FRAME_BYTES, isCreation, stateGasText } from './call-frames.ts'
 import { nameOf, parityTypeOf } from './frame-names.ts'
-import type { Tracer, TracerDeps } from './tracer.ts'
+import type { TracedTransaction, Tracer, TracerDeps } from './tracer.ts'
+import { inDialect } from '#ethereum/chain/dialect.ts'
 import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 import { JsonBytes } from '#ethereum/rpc/encode/json-bytes.ts'
 import { gethAccountDiff, gethHaltLabel } from './parity-geth.ts'
+import { REVERTED, rethErrorOf } from './parity-halts.ts'
+import { VmTraceEffects } from './vm-trace-effects.ts'
 
 export type FlatTrace = Readonly<Record<string, Json | undefined>>
 
@@ -94,7 +97,7 @@ interface FrameOptions {
 interface ReplayOptions extends FrameOptions {
   readonly types: readonly TraceType[]
   /**
-   * Whether a block or one transaction is replayed; absent for a call. It matters in reth's format, where
+   * Whether a block or one transaction is replayed; absent for a call. It matters for reth 2.5, where
    * only the results of a block have a `transactionHash`, and where their vmTrace lacks the code.
    */
   readonly of?: 'block' | 'transaction'
@@ -102,23 +105,25 @@ interface ReplayOptions extends FrameOptions {
   readonly touched?: TouchedAccount[]
 }
 
+interface ReplayTracer extends Tracer {
+  /** Returns the last frame that has exited. After the run, that is the outermost one. */
+  lastExited(): ExitedFrame | undefined
+}
+
 /** Creates the tracer for trace_replay* and trace_call*, which is also geth's parityTracer. */
-export function createReplayTracer(options: ReplayOptions, deps: TracerDeps): Tracer {
+export function createReplayTracer(options: ReplayOptions, deps: TracerDeps): ReplayTracer {
   const { format, types, of, touched } = options
   const { traced, budget, out, isNested } = deps
 
   // Buffer the start of the result inside a muxTracer (`isNested`), which runs several tracers on one output,
   // because the others may write their results first.
   const start = isNested ? new JsonBytes() : out
-  const namesTransaction = format === 'geth' ? of !== undefined : of === 'block'
+  const namesEach = format === 'geth' || inDialect(traced.dialect, 'replayHasHash')
+  const namesTransaction = namesEach ? of !== undefined : of === 'block'
 
   const { frames, traces } = watchCalls(options, deps)
   const listed = types.includes('trace') ? frames : undefined
-  /**
-   * The output of the last frame to exit. geth's `output` is that of the outermost frame, even if it is code
-   * that could not be stored.
-   */
-  let lastOutput: Uint8Array | undefined
+  let lastExited: ExitedFrame | undefined
   const accounts = touched ?? []
   const hasDiff = types.includes('stateDiff')
   const hasOperations = types.includes('vmTrace')
@@ -126,23 +131,30 @@ export function createReplayTracer(options: ReplayOptions, deps: TracerDeps): Tr
   // Start with `vmTrace`, because the EVM emits its JSON during execution.
   start.text(hasOperations ? '{"vmTrace":' : '{"vmTrace":null')
 
+  const text = (piece: Uint8Array): void => {
+    start.raw(piece)
+    if (isNested) budget.reserve(piece.length)
+  }
+  const hasEffects = hasOperations && format === 'reth' && inDialect(traced.dialect, 'vmTraceEffects')
+  const effects = hasEffects ? new VmTraceEffects(traced.spec, text) : undefined
+  const operations: RunWatcher['operations'] = effects
+    ? { form: 'geth', text: (piece) => effects.text(piece) }
+    : { form: format === 'reth' && of === 'block' ? 'rethWithoutCodes' : format, text }
+  const diffFormat = inDialect(traced.dialect, 'addedAndRemovedAccounts') ? 'geth' : format
+
   return {
     watcher: {
       hasRevmHalts: format === 'reth',
-      ...(hasOperations && {
-        operations: {
-          form: format === 'reth' && of === 'block' ? 'rethWithoutCodes' : format,
-          text(piece) {
-            start.raw(piece)
-            if (isNested) budget.reserve(piece.length)
-          },
-        },
-      }),
+      ...(hasOperations && { operations }),
       frames: {
-        enter: (entered) => listed?.enter(entered),
+        enter(entered) {
+          listed?.enter(entered)
+          effects?.frames.enter(entered)
+        },
         exit(exited) {
-          if (format === 'geth') lastOutput = exited.output
+          lastExited = exited
           listed?.exit(exited)
+          effects?.frames.exit(exited)
         },
       },
       ...((hasDiff || touched !== undefined) && {
@@ -158,13 +170,15 @@ export function createReplayTracer(options: ReplayOptions, deps: TracerDeps): Tr
         },
       }),
     },
+    lastExited: () => lastExited,
     write(ended) {
-      const output = lastOutput ?? ended.output
+      // geth's `output` is that of the outermost frame, even if it is code that could not be stored.
+      const output = format === 'geth' && lastExited ? lastExited.output : ended.output
       budget.reserve(2 * output.length)
 
       if (isNested) out.raw(start.view())
       out.text(',"output":').hex(output)
-      out.text(`,"stateDiff":${JSON.stringify(hasDiff ? stateDiff(accounts, format) : null)},"trace":[`)
+      out.text(`,"stateDiff":${JSON.stringify(hasDiff ? stateDiff(accounts, diffFormat) : null)},"trace":[`)
 
       let count = 0
       for (const trace of traces()) out.text(count++ === 0 ? '' : ',').text(JSON.stringify(trace))
@@ -213,20 +227,21 @@ function watchCalls(
     parityTypeOf(opcode) === 'call' && value === 0n && precompiles.has(toHex(to))
   const created = new Set<Hex>()
   /**
-   * Detects a SELFDESTRUCT that reth reports with zero addresses. From Cancun on, a contract from an earlier
+   * Detects a SELFDESTRUCT that reth 2.5 reports with zero addresses. From Cancun on, a contract from an earlier
    * transaction that names itself as the beneficiary changes nothing (EIP-6780).
    */
   const hasNoEffect = ({ opcode, from, to }: EnteredFrame): boolean =>
     format === 'reth' &&
     opcode === FRAME_OPCODE.selfDestruct &&
     traced.spec >= SPEC.cancun &&
+    !inDialect(traced.dialect, 'selfDestructToSelf') &&
     equalBytes(from, to) &&
     !created.has(toHex(from)) &&
     !open.some((call) => call && isCreation(call.entered.opcode) && equalBytes(call.entered.to, from))
 
   return {
     *traces() {
-      for (const call of calls) yield traceOf(call, format, traced.spec)
+      for (const call of calls) yield traceOf(call, format, traced)
     },
     frames: {
       enter(frame) {
@@ -262,7 +277,8 @@ function watchCalls(
  * Builds the trace of one frame. A frame that succeeded has a `result`, one that halted has an `error`, and one
  * that reverted has both. A SELFDESTRUCT (`suicide`) never has a result.
  */
-function traceOf(call: Call, format: TraceFormat, spec: number): FlatTrace {
+function traceOf(call: Call, format: TraceFormat, traced: TracedTransaction): FlatTrace {
+  const { spec, dialect } = traced
   const { entered, exited, subtraces } = call
   const path: number[] = []
   for (let at = call; at.parent !== undefined; at = at.parent) path.push(at.index)
@@ -272,11 +288,14 @@ function traceOf(call: Call, format: TraceFormat, spec: number): FlatTrace {
   const hasStateGas = isGeth && spec >= SPEC.amsterdam && type !== 'suicide'
 
   const error =
-    isGeth && exited?.kind === 'halt' ? gethHaltLabel(entered, exited, spec) : exited && errorOf(exited)
+    isGeth && exited?.kind === 'halt'
+      ? gethHaltLabel(entered, exited, spec)
+      : exited && rethErrorOf(exited, traced)
   const hasResult = exited !== undefined && type !== 'suicide' && (error === undefined || error === REVERTED)
 
-  // The result of a creation has the address and the code. If it reverted, geth gives it a call's result instead.
-  const isCreated = type === 'create' && !(isGeth && error === REVERTED)
+  // The result of a creation has the address and the code. If it reverted, some nodes give it a call's result instead.
+  const hasOutput = error === REVERTED && (isGeth || inDialect(dialect, 'revertedCreationOutput'))
+  const isCreated = type === 'create' && !hasOutput
 
   return {
     type,
@@ -328,27 +347,6 @@ function resultOf(
   return created
     ? { address: toHex(created), code: reason === 'CodeNotStored' ? '0x' : toHex(output), ...gas }
     : { ...gas, output: toHex(output) }
-}
-
-const REVERTED = 'Reverted'
-/** reth's messages by revm's halt reason. Any other reason is reported by its name. */
-const ERRORS: Readonly<Record<string, string>> = {
-  OutOfGas: 'Out of gas',
-  OutOfFunds: 'Insufficient balance for transfer',
-  OpcodeNotFound: 'Bad instruction',
-  InvalidFEOpcode: 'Bad instruction',
-  StackOverflow: 'Out of stack',
-  InvalidJump: 'Bad jump destination',
-  PrecompileErrorWithContext: 'Built-in failed',
-}
-
-/** Returns a frame's `error` in reth's words, or undefined if it succeeded. */
-function errorOf({ kind, reason }: ExitedFrame): string | undefined {
-  // revm ends a creation whose creator has the highest nonce without an error.
-  if (kind === 'success' || reason === 'NonceOverflow') return undefined
-  if (kind === 'revert') return REVERTED
-  const [name = reason] = reason.split('(')
-  return ERRORS[name] ?? name
 }
 
 /**
