@@ -22,6 +22,7 @@ import type { RpcError } from '#ethereum/rpc/server/errors.ts'
 import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import { PASS_THROUGH } from '#ethereum/rpc/pass-through/table.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
+import { GETH_DIALECT, withTraits } from '#ethereum/chain/dialect.ts'
 import { drawParams, type ReceivedCall, RECIPIENT, violationOf } from '#test/support/node-limits.ts'
 import { TRACE_FORMATS, type TraceFormat } from '#ethereum/chain/trace-format.ts'
 import type { ClientProfile } from '#master/profile/profile.ts'
@@ -583,6 +584,21 @@ test("a node gets a trace_filter by block hash only in geth's format, which defi
       filters.map(({ params }) => params),
       traceFormat === 'geth' ? [[{ blockHash: CHAIN.hash }]] : [],
     )
+  }
+})
+
+test('a gateway reads trace_* in the dialect that the replicas report', async () => {
+  for (const hasTraits of [false, true]) {
+    const dialect = withTraits(GETH_DIALECT, { filterFromHead: hasTraits })
+    await using stage = await open({ forwardMethods: ['unboundedCalls'] })
+    for (const replica of stage.replicas) replica.settings = `traceFormat=reth dialect=${dialect}`
+    await stage.clock.advance(200)
+
+    await stage.post(rpc('trace_filter', [{}]))
+
+    const { params } = stage.received.find(({ method }) => method === 'trace_filter') ?? assert.fail()
+    const [{ fromBlock, toBlock }] = params as [Record<string, string>]
+    assert.equal(fromBlock, hasTraits ? toBlock : '0x0')
   }
 })
 

@@ -52,7 +52,7 @@ test('the probes find each trait in which reth 2.12.1 differs from 2.5.1', () =>
     DIALECT_TRAITS.filter((trait) => inDialect(dialect, trait)),
     DIALECT_TRAITS.slice(
       DIALECT_TRAITS.indexOf('traceGetByAddress'),
-      DIALECT_TRAITS.indexOf('evm2Halts') + 1,
+      DIALECT_TRAITS.indexOf('filterFromHead') + 1,
     ),
   )
 })
@@ -77,9 +77,11 @@ async function record(): Promise<void> {
   const reth = overHttp((await net.addNode({ kind: 'reth', args: ['--http.api', 'eth,trace,debug'] })).http)
 
   const blocks: Hex[] = []
+  const hashes: Hex[] = []
   const ofBlocks: Call[] = []
   for (let number = 1; number <= BLOCKS; number++) {
     const { hash } = await net.produce({ txs: await programs.transactions() })
+    hashes.push(hash)
     blocks.push((await reth('debug_getRawBlock', [hash])).result as Hex)
     ofBlocks.push(...(await callsOfBlock(reth, number)))
   }
@@ -90,7 +92,7 @@ async function record(): Promise<void> {
     responses[JSON.stringify([method, ...params])] = response
     return response
   }
-  const calls = { 'traces of blocks': ofBlocks, ...callsOf(programs) }
+  const calls = { 'traces of blocks': ofBlocks, ...callsOf(programs, hashes[0] ?? assert.fail()) }
   await parityDialectOf(send)
   for (const [method, ...params] of Object.values(calls).flat()) await send(method, params)
 
@@ -98,7 +100,7 @@ async function record(): Promise<void> {
   writeFileSync(RECORDED, brotliCompressSync(JSON.stringify({ genesis, blocks, calls, responses })))
 }
 
-function callsOf(programs: Programs): Recording['calls'] {
+function callsOf(programs: Programs, blockHash: Hex): Recording['calls'] {
   const [sender, ...others] = Object.keys(programs.alloc)
   const filter = { fromBlock: '0x1', toBlock: '0x1', fromAddress: [sender], toAddress: others }
   const run = (code: string, more: object = {}): Call => {
@@ -124,6 +126,10 @@ function callsOf(programs: Programs): Recording['calls'] {
     'self-destructs': [run('0x30ff'), run('0x61beefff'), run('0x6130ff5f526002601e6001f0')],
     'filters and unknown hashes': [
       ['trace_filter', filter],
+      ['trace_filter', { count: 3 }],
+      ['trace_filter', { blockHash, count: 3 }],
+      ['trace_filter', { blockHash, toBlock: '0x1' }],
+      ['trace_filter', { blockHash: UNKNOWN }],
       ['trace_filter', { ...filter, mode: 'union' }],
       ['trace_replayTransaction', UNKNOWN, ALL_TYPES],
       ['trace_replayBlockTransactions', UNKNOWN, ALL_TYPES],

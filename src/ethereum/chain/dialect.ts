@@ -62,6 +62,8 @@ const BITS = {
   gethPanics: 1 << 23,
   /** `eth_callMany` has the halts of evm2, where a DUP can underflow, and memory is charged before its limit applies. */
   evm2Halts: 1 << 24,
+  /** `trace_filter` starts at the latest block by default, and takes a `blockHash`. */
+  filterFromHead: 1 << 25,
 } as const
 
 export type DialectTrait = keyof typeof BITS

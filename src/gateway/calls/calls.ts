@@ -10,7 +10,8 @@ import { type Method, methodOf } from '#ethereum/rpc/methods/method-table.ts'
 import type { ForwardLists } from '#ethereum/rpc/pass-through/table.ts'
 import type { Coverage } from '#gateway/routing/coverage.ts'
 import { FORWARD_CONCURRENCY } from '#gateway/limits.ts'
-import { toClientParams } from '#ethereum/rpc/dialect/client-params.ts'
+import type { Dialect } from '#ethereum/chain/dialect.ts'
+import { toClientParams, withDialectDefaults } from '#ethereum/rpc/dialect/client-params.ts'
 import { forwardingError } from './policy.ts'
 import type { Origin } from './origin.ts'
 import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
@@ -24,10 +25,11 @@ export interface Call extends RpcCall, Pick<Method, 'where' | 'repeatable'> {
   /** The parameters as the caller wrote them, for validation only. A replica gets `requestText`. */
   readonly given: unknown
   /**
-   * The variant of the trace_* API, geth's or reth's, in which the parameters were read. `inTraceFormat` sets
-   * it.
+   * The variant of the trace_* API, geth's or reth's, and the node's dialect, in which the parameters were
+   * read. `inTraceFormat` sets them.
    */
   readonly traceFormat?: TraceFormat | undefined
+  readonly dialect?: Dialect | undefined
 }
 
 /** A completed call: its response object as JSON text or bytes, or none for a notification. */
@@ -113,9 +115,12 @@ function classify(item: BodyItem): Call | Settled {
  * Returns a trace_* call with its parameters read in the cluster's trace format, and any other call
  * unchanged.
  */
-export function inTraceFormat(call: Call, traceFormat: TraceFormat | undefined): Call {
-  if (call.traceFormat === traceFormat || !hasTraceFormat(call.method)) return call
-  return { ...call, traceFormat, params: toClientParams(call.method, call.given, traceFormat) }
+export function inTraceFormat(call: Call, traceFormat: TraceFormat | undefined, dialect?: Dialect): Call {
+  const { method, given } = call
+  if (!hasTraceFormat(method) || (call.traceFormat === traceFormat && call.dialect === dialect)) return call
+
+  const params = toClientParams(method, withDialectDefaults(method, given, dialect), traceFormat)
+  return { ...call, traceFormat, dialect, params }
 }
 
 /** Builds a call that the gateway makes itself. */

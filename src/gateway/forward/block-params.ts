@@ -27,6 +27,7 @@ import { overRangeLimit, tooManyBlocks, traceRangeTooLarge } from '#ethereum/rpc
 import { type ForwardResponse, toForwardResponse } from './master-request.ts'
 import { hasEffect } from '#ethereum/rpc/methods/effects.ts'
 import { gethFilterRange, gethUnknownBlock } from '#ethereum/rpc/dialect/trace-format.ts'
+import { inDialect } from '#ethereum/chain/dialect.ts'
 import { TRACE_PARAMS } from '#ethereum/rpc/decode/trace-params.ts'
 
 /**
@@ -102,19 +103,18 @@ function checkFilter(filter: LogFilter, head: HeadContext, logQueryLimit: number
  * Returns the response that a replica at `head` would give to a call that selects an unknown or later block.
  */
 export function unknownBlockResponse(
-  { method, params, traceFormat }: Call,
-  { number, named, value }: SelectedBlock,
+  { method, params, traceFormat, dialect }: Call,
+  block: SelectedBlock,
   { head }: HeadContext,
 ): ForwardResponse {
+  const { number, named, value } = block
   const isByNumber = named === undefined
   const error = (text: string, code: number = CODE.server) =>
     toForwardResponse({ error: { code, message: text } })
 
-  // `traceFormat` is the variant of the trace_* API. geth's variant has its own responses.
-  if (traceFormat === 'geth') {
-    if (named?.by === 'transaction') return toForwardResponse({ result: null })
-    return toForwardResponse({ error: gethUnknownBlock(blockSelector(value, 0)).error })
-  }
+  // `traceFormat` is the variant of the trace_* API. geth's variant has its own responses, and so has a dialect of reth's.
+  const isNullReplay = method.startsWith('trace_replay') && inDialect(dialect, 'unknownReplayIsNull')
+  if (traceFormat === 'geth' || isNullReplay) return unknownTraceResponse(traceFormat, block)
 
   if (method === 'eth_getLogs') {
     if (isByNumber) return error('block range extends beyond current head block', CODE.invalidParams)
@@ -143,6 +143,18 @@ export function unknownBlockResponse(
 
   if (signatureOf(methodOf(method) as Method).result.mayBeNull) return toForwardResponse({ result: null })
   return error(notFoundMessage(method, named, value))
+}
+
+/** Returns null for an unknown transaction, and the format's error for an unknown block. */
+function unknownTraceResponse(
+  format: Call['traceFormat'],
+  { named, value }: SelectedBlock,
+): ForwardResponse {
+  if (named?.by === 'transaction') return toForwardResponse({ result: null })
+  if (format === 'geth') return toForwardResponse({ error: gethUnknownBlock(blockSelector(value, 0)).error })
+
+  const message = named ? 'header for hash not found' : 'header not found'
+  return toForwardResponse({ error: { code: CODE.server, message } })
 }
 
 function notFoundMessage(method: string, named: NamedHash | undefined, value: unknown): string {

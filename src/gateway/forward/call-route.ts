@@ -345,7 +345,8 @@ export class CallRoute {
    * each time, because it may become known while the call waits.
    */
   get call(): Call {
-    this.#call = inTraceFormat(this.#call, this.#deps.settings().traceFormat)
+    const { traceFormat, dialect } = this.#deps.settings()
+    this.#call = inTraceFormat(this.#call, traceFormat, dialect)
     return this.#call
   }
 

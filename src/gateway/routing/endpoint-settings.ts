@@ -22,7 +22,7 @@ const LIMITS = [
 
 export type GatewayEnforced = Pick<
   RpcSettings,
-  (typeof LIMITS)[number] | 'minPriorityFee' | 'isGasCapLowered'
+  (typeof LIMITS)[number] | 'minPriorityFee' | 'isGasCapLowered' | 'dialect'
 > & {
   /**
    * The variant of the `trace_*` API, geth's or reth's. It is undefined until a member has reported one, and
@@ -57,7 +57,7 @@ export class EndpointSettings {
 
   /**
    * Derives the settings from the replicas' reports, which are lists of `name=value`. It takes the lowest of
-   * each limit, and the highest minimum tip. `isGasCapLowered` is set if any replica reports that a node's
+   * each limit, the traits that all have, and the highest minimum tip. `isGasCapLowered` is set if any replica reports that a node's
    * gas cap is higher than its own, so that forwarded calls must state the lower one.
    */
   #combine(): void {
@@ -72,6 +72,7 @@ export class EndpointSettings {
     this.#settings = {
       ...Object.fromEntries(limits),
       traceFormat: formats.find((format) => format === this.#settings.traceFormat) ?? formats[0],
+      dialect: all.map((one) => one.get('dialect') ?? 0).reduce((common, bits) => common & bits),
       minPriorityFee: Math.max(0, ...valuesOf('minPriorityFee')),
       isGasCapLowered: valuesOf('isGasCapLowered').includes(1),
     }

@@ -64,10 +64,14 @@ export async function probeParityTransaction(
   }
   const matches = await resultOf(client, 'trace_filter', { ...filter, count: 1 })
 
+  // A range that ends at block 0 is invalid if it starts at the latest block.
+  const toGenesis = await client.request('trace_filter', [{ toBlock: '0x0' }])
+  const isReversed = 'error' in toGenesis && toGenesis.error.code === CODE.invalidParams
+
   return {
     ...(await probeTraceGet(client, hash)),
     ...(replayed && { replayHasHash: 'transactionHash' in replayed }),
-    ...(Array.isArray(matches) && { filterIntersects: matches.length === 0 }),
+    ...(Array.isArray(matches) && { filterIntersects: matches.length === 0, filterFromHead: isReversed }),
   }
 }
 

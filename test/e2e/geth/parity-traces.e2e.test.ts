@@ -146,8 +146,6 @@ async function assertEqualsFullReplica(
   const calls = callsAt(programs, [quantity(2), 'latest'])
   for (let number = 0; number <= BLOCKS; number++)
     if (number <= sized(5, BLOCKS) || number === BLOCKS) calls.push(...(await callsOfBlock(full, number)))
-  // Replicas start a filter at block 0 by default, as reth 2.12 does not.
-  calls.push(['trace_filter', { toBlock: '0x2' }])
   const ours = overHttp(url)
   assert.deepEqual((await compareCalls(calls, { theirs: full, ours })).differences, [])
   for (const [method, ...params] of [
@@ -208,6 +206,7 @@ function callsAt(programs: Programs, blocks: readonly string[]): Call[] {
       'trace_filter',
       { fromBlock: '0x0', toBlock: '0x6', fromAddress: [from], toAddress: addresses, mode: 'intersection' },
     ],
+    ['trace_filter', { fromAddress: [from], count: 3 }],
     ['trace_transaction', UNKNOWN],
   ]
 }

@@ -1,4 +1,5 @@
 /** Decodes the parameters of trace_* in reth's format: filters, trace types and indexes. */
+import { toHex } from '#base/lib/bytes.ts'
 import { callObject } from './call-object.ts'
 import { failed } from '#ethereum/rpc/server/errors.ts'
 import { cannotUnmarshal, goKind } from './geth-hex.ts'
@@ -7,6 +8,7 @@ import {
   address,
   type BlockSelector,
   blockSelector,
+  hash32,
   LATEST,
   type NumberSelector,
   numberSelector,
@@ -31,7 +33,7 @@ export function traceBlockSelector(value: unknown, index: number): BlockSelector
 export interface TraceFilter {
   readonly from: NumberSelector
   readonly to: NumberSelector
-  /** The one block to search instead of the range. Only geth's format has it. */
+  /** The one block to search instead of the range. reth 2.5 has no such field. */
   readonly blockHash?: BlockHash
   /** Senders and recipients of a call frame. An empty list matches any address. */
   readonly fromAddresses: readonly Uint8Array[]
@@ -44,7 +46,8 @@ export interface TraceFilter {
 }
 
 /**
- * Decodes parameter `index` as a trace filter. As in reth, the range defaults to the whole chain.
+ * Decodes parameter `index` as a trace filter. As in reth 2.5, the range defaults to the whole chain, and
+ * `blockHash` is ignored.
  *
  * @throws RpcFailure
  */
@@ -67,6 +70,23 @@ export function traceFilter(value: unknown, index: number): TraceFilter {
     after: nonNegativeInteger(json['after'] ?? 0, index),
     count: nonNegativeInteger(json['count'] ?? Number.MAX_SAFE_INTEGER, index),
   }
+}
+
+/**
+ * Returns a filter from `traceFilter` as a dialect with `filterFromHead` reads its JSON.
+ *
+ * @throws RpcFailure
+ */
+export function fromHead(filter: TraceFilter, json: unknown): TraceFilter {
+  const { fromBlock, toBlock, blockHash } = json as Readonly<Record<string, unknown>>
+  if (blockHash == null) return fromBlock == null ? { ...filter, from: LATEST } : filter
+
+  if ((fromBlock ?? toBlock) != null)
+    throw failed(
+      'invalidParams',
+      'cannot specify both blockHash and fromBlock/toBlock, choose one or the other',
+    )
+  return { ...filter, blockHash: toHex(hash32(blockHash, 0)) as BlockHash }
 }
 
 export const TRACE_TYPES = ['trace', 'stateDiff', 'vmTrace'] as const

@@ -12,6 +12,7 @@ import { signatureOf } from '#ethereum/rpc/methods/signature.ts'
 import { canonicalParams } from './lenient-params.ts'
 import { createParamRewrites, type Rewrite, unchanged, type ValueRewrites } from './param-shapes.ts'
 import { toBlockQuantity } from '#ethereum/rpc/decode/trace-filter.ts'
+import { type Dialect, inDialect } from '#ethereum/chain/dialect.ts'
 import type { TraceFormat } from '#ethereum/chain/trace-format.ts'
 import { explicitFilter, knownCallFields } from '#ethereum/rpc/decode/geth-trace-params.ts'
 
@@ -30,6 +31,16 @@ export function toClientParams(method: string, params: unknown, format?: TraceFo
     if (i === 0 && ofFirstParam !== undefined) return ofFirstParam(value)
     return (rewrites[i] ?? unchanged)(value)
   })
+}
+
+/** Adds the `fromBlock` that a `trace_filter` has by default in a dialect. `toClientParams` leaves it at block 0. */
+export function withDialectDefaults(method: string, params: unknown, dialect: Dialect | undefined): unknown {
+  if (method !== 'trace_filter' || !inDialect(dialect, 'filterFromHead') || !Array.isArray(params))
+    return params
+
+  const [filter, ...rest] = params
+  const hasStart = !isPlainObject(filter) || (params[0].fromBlock ?? params[0].blockHash) != null
+  return hasStart ? params : [{ ...filter, fromBlock: 'latest' }, ...rest]
 }
 
 /**

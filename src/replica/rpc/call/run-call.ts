@@ -60,7 +60,7 @@ import type { StateNeed } from '#replica/rpc/state-fetch/state-need.ts'
 import { blockSelector } from '#ethereum/rpc/decode/params.ts'
 import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import { fromHex } from '#base/lib/bytes.ts'
-import { toClientParams } from '#ethereum/rpc/dialect/client-params.ts'
+import { toClientParams, withDialectDefaults } from '#ethereum/rpc/dialect/client-params.ts'
 import { type Handler, isResumable, type Methods, PortableResult, type Result } from './handler.ts'
 import { hasTraceFormat } from '#ethereum/rpc/dialect/trace-format.ts'
 import { inDialect } from '#ethereum/chain/dialect.ts'
@@ -261,7 +261,8 @@ function needAt({ method, params }: Call, { head, storeView, settings }: RpcCont
     if (by === 'block') return storeView.numberOf(hash)
     return storeView.holds === 'state' ? undefined : storeView.transaction(fromHex(hash))?.number
   }
-  return needOf({ method, params: toClientParams(method, params, settings.traceFormat) }, { head, numberOf })
+  const sent = withDialectDefaults(method, params, settings.dialect)
+  return needOf({ method, params: toClientParams(method, sent, settings.traceFormat) }, { head, numberOf })
 }
 
 /** Returns the number and hash of each selected block, or undefined for one that is not stored or is above the head. */

@@ -17,7 +17,7 @@ import { isActive } from '#ethereum/chain/fork/rules.ts'
 import { toHex } from '#base/lib/bytes.ts'
 import type { CallObject } from '#ethereum/rpc/decode/call-object.ts'
 import type { BlockSelector } from '#ethereum/rpc/decode/params.ts'
-import type { TraceFilter, TraceType } from '#ethereum/rpc/decode/trace-filter.ts'
+import { fromHead, type TraceFilter, type TraceType } from '#ethereum/rpc/decode/trace-filter.ts'
 import { TRACE_PARAMS } from '#ethereum/rpc/decode/trace-params.ts'
 import { type Json, quantityText } from '#ethereum/rpc/encode/encode.ts'
 import { failed } from '#ethereum/rpc/server/errors.ts'
@@ -120,7 +120,7 @@ export function parityMethods() {
         return wanted
       })
     },
-    trace_filter: (params, context) => filterTraces(context, decoders(context).trace_filter(params)),
+    trace_filter: (params, context) => filterTraces(context, decodeFilter(params, context)),
     trace_replayTransaction: (params, context) => {
       const [hash, types] = decoders(context).trace_replayTransaction(params)
       const { traceFormat: format, dialect } = context.settings
@@ -353,9 +353,8 @@ function filterTraces(context: RpcContext, filter: TraceFilter): TraceResult {
   const { last } = progress
   let { next, matched } = progress
 
-  const { traceFormat: format, dialect } = context.settings
-  const mode = filter.mode ?? (inDialect(dialect, 'filterIntersects') ? 'intersection' : 'union')
-  const matches = matcher({ ...filter, mode })
+  const format = context.settings.traceFormat
+  const matches = matcher(filter)
   const wants = involves(filter)
 
   const write = (output: TraceOutput, buffer: SpillBuffer): void => {
@@ -428,6 +427,17 @@ function withSourceOf(context: RpcContext, number: number, trace: (source: Trace
   }
 }
 
+/** Decodes the parameters of trace_filter, with the defaults of the node's dialect. */
+export function decodeFilter(params: unknown, context: RpcContext): TraceFilter {
+  const { traceFormat, dialect } = context.settings
+  const filter = decoders(context).trace_filter(params)
+  if (traceFormat === 'geth') return filter
+
+  const mode = filter.mode ?? (inDialect(dialect, 'filterIntersects') ? 'intersection' : 'union')
+  const [json] = params as readonly unknown[]
+  return { ...(inDialect(dialect, 'filterFromHead') ? fromHead(filter, json) : filter), mode }
+}
+
 /** Resolves the range of a filter. */
 export function startFilter(context: RpcContext, filter: TraceFilter): FilterProgress {
   const isGeth = context.settings.traceFormat === 'geth'
@@ -449,8 +459,10 @@ function gethRange(context: RpcContext, filter: TraceFilter): BlockRange {
 }
 
 function rethRange(context: RpcContext, filter: TraceFilter): BlockRange {
+  const { blockHash: hash } = filter
+  const only: BlockSelector | undefined = hash && { kind: 'hash', hash, requireCanonical: true }
   const [next, last] = withSource(context, 'request', (source) =>
-    [filter.from, filter.to].map((end) =>
+    [only ?? filter.from, only ?? filter.to].map((end) =>
       end.kind === 'tag' && end.tag === 'pending' ? context.head.head.number + 1 : requireBlock(source, end),
     ),
   ) as [number, number]

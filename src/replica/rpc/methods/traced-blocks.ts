@@ -9,7 +9,7 @@ import { TRACE_PARAMS } from '#ethereum/rpc/decode/trace-params.ts'
 import type { Call } from '#ethereum/rpc/server/envelope.ts'
 import { rpcLimits } from '#ethereum/rpc/server/limits.ts'
 import { HASH, NUMBER } from './block.ts'
-import { startFilter } from './parity-methods.ts'
+import { decodeFilter, startFilter } from './parity-methods.ts'
 import { CONFIG } from './trace.ts'
 import { tracerKey } from '#replica/rpc/tracers/create-tracer.ts'
 import { findStored } from '#replica/rpc/tracers/parity-sources.ts'
@@ -60,7 +60,7 @@ const RESOLVERS: Readonly<Record<string, Resolver>> = {
     return { ...locate(context, hash), use: 'input', tracing: FLAT }
   },
   trace_filter(params, context) {
-    const { next, last } = startFilter(context, decoders(context).trace_filter(params))
+    const { next, last } = startFilter(context, decodeFilter(params, context))
     return { number: next, count: last - next + 1, use: 'input', tracing: FLAT }
   },
   trace_replayBlockTransactions(params, context) {
