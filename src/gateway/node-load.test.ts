@@ -591,14 +591,14 @@ test('a gateway reads trace_* in the dialect that the replicas report', async ()
   for (const hasTraits of [false, true]) {
     const dialect = withTraits(GETH_DIALECT, { filterFromHead: hasTraits })
     await using stage = await open({ forwardMethods: ['unboundedCalls'] })
-    for (const replica of stage.replicas) replica.settings = `traceFormat=reth dialect=${dialect}`
+    for (const replica of stage.replicas)
+      replica.settings = `traceFormat=reth traceFilterBlocksMax=0 dialect=${dialect}`
     await stage.clock.advance(200)
 
     await stage.post(rpc('trace_filter', [{}]))
 
-    const { params } = stage.received.find(({ method }) => method === 'trace_filter') ?? assert.fail()
-    const [{ fromBlock, toBlock }] = params as [Record<string, string>]
-    assert.equal(fromBlock, hasTraits ? toBlock : '0x0')
+    const sent = stage.received.find(({ method }) => method === 'trace_filter')
+    assert.deepEqual(sent?.params, [{ fromBlock: hasTraits ? '0x69' : '0x0', toBlock: '0x69' }])
   }
 })
 

@@ -106,7 +106,7 @@ test(
 /** Lists the calls that the recording lacks, except the master's probes of the node's settings, which may fail. */
 function gapsOf({ gaps }: RethReplay): string[] {
   const probe =
-    /^(eth_maxPriorityFeePerGas|trace_get) |^eth_getHeaderByNumber \["latest"\]|^(eth_(call|callMany|getLogs|fillTransaction)|debug_traceCall|trace_call) .*"0x0{32}d20fe2d2"/
+    /^(eth_maxPriorityFeePerGas|trace_get|trace_filter) |^trace_replayTransaction .*,\[\]\]$|^eth_getHeaderByNumber \["latest"\]|^(eth_(call|callMany|getLogs|fillTransaction)|debug_traceCall|trace_call) .*"0x0{32}d20fe2d2"/
   return [...gaps].filter((call) => !probe.test(call))
 }
 

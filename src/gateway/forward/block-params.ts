@@ -146,10 +146,7 @@ export function unknownBlockResponse(
 }
 
 /** Returns null for an unknown transaction, and the format's error for an unknown block. */
-function unknownTraceResponse(
-  format: Call['traceFormat'],
-  { named, value }: SelectedBlock,
-): ForwardResponse {
+function unknownTraceResponse(format: Call['traceFormat'], { named, value }: SelectedBlock): ForwardResponse {
   if (named?.by === 'transaction') return toForwardResponse({ result: null })
   if (format === 'geth') return toForwardResponse({ error: gethUnknownBlock(blockSelector(value, 0)).error })
 

@@ -36,11 +36,13 @@ export async function probeParityCalls(client: Client): Promise<ObservedTraits> 
   if (failed === undefined || destructed === undefined) return {}
 
   const unknown = await client.request('trace_replayTransaction', [NO_HASH, []])
+  const isNull = 'result' in unknown && unknown.result === null
+  const isNotFound = 'error' in unknown && /not found/i.test(unknown.error.message)
   return {
     ...failureTraits(failed),
     ...selfDestructTraits(destructed),
     ...(await probeOverrides(client)),
-    unknownReplayIsNull: 'result' in unknown && unknown.result === null,
+    ...(isNull !== isNotFound && { unknownReplayIsNull: isNull }),
   }
 }
 
@@ -71,7 +73,8 @@ export async function probeParityTransaction(
   return {
     ...(await probeTraceGet(client, hash)),
     ...(replayed && { replayHasHash: 'transactionHash' in replayed }),
-    ...(Array.isArray(matches) && { filterIntersects: matches.length === 0, filterFromHead: isReversed }),
+    ...(Array.isArray(matches) && { filterIntersects: matches.length === 0 }),
+    ...(('result' in toGenesis || isReversed) && { filterFromHead: isReversed }),
   }
 }
 
