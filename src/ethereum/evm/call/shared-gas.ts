@@ -1,7 +1,6 @@
-/**
- * The gas cap of a request whose calls all draw on it, as those of `eth_callMany` and `trace_callMany` do in a dialect
- * with `sharedGasCap`. A call gets at most what the earlier ones have left, and the request fails if that is too little.
- */
+/** The gas cap that the calls of `eth_callMany` and `trace_callMany` share in a dialect with `sharedGasCap`. */
+
+/** Gives each call at most the gas that the earlier ones have left. The request fails if that is too little. */
 export class SharedGas {
   /** reth's error message for a call that lacks gas because of the earlier ones. */
   readonly message: string
