@@ -80,6 +80,7 @@ export async function compareState(
     for (const [one, reply] of await askEverything(bed, cluster, cases)) {
       const expected = reference.get(one) as Reply
       if (isSame(reply, expected) || (await isOlderState(bed, one, { reply, expected }))) continue
+      if (await isRefusedOlderState(bed, one, { reply, expected })) continue
       // The second node's pool has the sibling's transaction, or will once the node leaves that block.
       if (typeof one !== 'string' && one.age === 'sibling' && hasTrait(one.method, 'readsPool')) continue
       const isRetryable = !isUp && reply.error?.code === CODE.limit
@@ -128,6 +129,21 @@ async function isOlderState(
     (/^trace_|callMany|AccountInfo/.test(one.method) ||
       isSame(reply, await ask(bed.archive.http, one.method, one.params)))
   )
+}
+
+/** If only the second node has the state, and may not run the call, the reason is that refusal and not the pruning. */
+async function isRefusedOlderState(
+  { second }: Bed,
+  one: Case | string,
+  { reply, expected }: Record<'reply' | 'expected', Reply>,
+): Promise<boolean> {
+  if (typeof one === 'string' || !(one.age in BUSY) || expected.error === undefined) return false
+  if (!isMissingData(classifyError(expected.error)) || !reply.error?.message.includes('cannot limit'))
+    return false
+
+  const block = `0x${BUSY[one.age as keyof typeof BUSY].toString(16)}`
+  const { error } = await ask(second.http, 'eth_getBalance', [`0x${'00'.repeat(20)}`, block])
+  return error === undefined
 }
 
 /** Asks the replica and the second node themselves. */
