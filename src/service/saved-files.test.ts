@@ -91,7 +91,10 @@ test('a cluster file that is refused gets the line and the cause', () => {
     [CLUSTER.replace('/geth.ipc', 'eth.example.invalid/v2/HIDDEN'), /:6: master\.client is not a valid URL/],
     [`${CLUSTER}snapshots: { url: "s3://ID:HIDDEN@backups" }`, /:7: .*AWS_SECRET_ACCESS_KEY/],
     [`${CLUSTER}feed: { kafka: ["user:HIDDEN@k1:9092"] }`, /:7: .*kafkaUser and kafkaPassword/],
-    [`${CLUSTER}control: { etcd: ["https://root:HIDDEN@e1:2379"] }`, /:7: .*ETCDCTL_USER and ETCDCTL_PASSWORD/],
+    [
+      `${CLUSTER}control: { etcd: ["https://root:HIDDEN@e1:2379"] }`,
+      /:7: .*ETCDCTL_USER and ETCDCTL_PASSWORD/,
+    ],
   ] as const)
     assertRefused(() => readClusterFile(saved(content), {}), message)
 })
