@@ -923,7 +923,7 @@ export class CallRoute {
     const isExplained =
       this.#isOptional() ||
       EXPLAINED_BY_REPLICA.includes(lack.reason) ||
-      (call.method === 'eth_callMany' && lack.reason === 'old_block')
+      (call.method === 'eth_callMany' && (lack.reason === 'old_block' || lack.reason === 'pending'))
     return errorKind === 'unsupported' && isExplained ? replicaResponse : report
   }
 
