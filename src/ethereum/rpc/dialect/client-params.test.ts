@@ -45,3 +45,14 @@ test("toClientParams keeps a call's type only if Ethereum does not have it", () 
   const types = ['0x0', '0x02', '0x4', '0x5', '0x79', '0x7E', '0x80', 'eip1559', 2, null]
   assert.deepEqual(types.filter(isKept), ['0x5', '0x79', '0x7E'])
 })
+
+test('toClientParams gives a simulated withdrawal all its fields, under their exact names', () => {
+  const simulation = (...withdrawals: unknown[]) => [
+    { blockStateCalls: [{ blockOverrides: { withdrawals } }] },
+  ]
+  const zero = { index: '0x0', validatorIndex: '0x0', address: `0x${'00'.repeat(20)}`, amount: '0x0' }
+  assert.deepEqual(
+    toClientParams('eth_simulateV1', simulation({}, { Amount: '0X7', index: null }, null)),
+    simulation(zero, { ...zero, amount: '0x7' }, null),
+  )
+})

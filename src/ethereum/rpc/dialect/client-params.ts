@@ -104,6 +104,21 @@ const structWithOneInput: ValueRewrites['struct'] = (fields, rethOnly) => {
   }
 }
 
+const ZERO_WITHDRAWAL = {
+  index: '0x0',
+  validatorIndex: '0x0',
+  address: `0x${'00'.repeat(20)}`,
+  amount: '0x0',
+}
+const namedWithdrawal = struct({ index: hex, validatorIndex: hex, address: hex, amount: hex })
+
+/** Gives a withdrawal all its fields. geth takes a missing one for zero, whereas reth rejects the call. */
+const withdrawal: Rewrite = (value) => {
+  if (!isPlainObject(value)) return value
+  const given = onlyFields(namedWithdrawal(value), Object.keys(ZERO_WITHDRAWAL)) as object
+  return { ...ZERO_WITHDRAWAL, ...given }
+}
+
 const VALUES: ValueRewrites = {
   quantity: hex,
   bytes: hex,
@@ -112,6 +127,7 @@ const VALUES: ValueRewrites = {
   slot,
   paddedSlot: hex,
   blockNumber: hex,
+  withdrawal,
   struct,
 }
 const rewriteOfRead = createParamRewrites({ ...VALUES, struct: structWithOneInput })

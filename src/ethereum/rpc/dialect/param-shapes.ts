@@ -22,6 +22,8 @@ export interface ValueRewrites {
   /** A storage key where geth requires 32 bytes. */
   readonly paddedSlot: Rewrite
   readonly blockNumber: Rewrite
+  /** A withdrawal of a simulated block. */
+  readonly withdrawal?: Rewrite
   /**
    * Returns the rewrite of an object with these fields.
    *
@@ -95,7 +97,7 @@ export function createParamRewrites(values: ValueRewrites): (param: Signature['p
     baseFeePerGas: quantity,
     blobBaseFee: quantity,
     beaconRoot: hash,
-    withdrawals: unchanged,
+    withdrawals: listOf(values.withdrawal ?? unchanged),
   }
   const rethBlockNames = {
     blockNumber: 'number',
