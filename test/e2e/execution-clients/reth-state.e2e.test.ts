@@ -29,10 +29,11 @@ for (const [name, args] of Object.entries(NODES))
       history: 12,
       finalityLag: 9,
       payments: 1,
+      blockTimeMs: scaled(1_000), // a debug build needs about a second for a witness
       client: { kind: 'reth', args },
     })
     stack.defer(rig.stop)
-    const pool = await startPool(rig.socket, undefined, 'gossip')
+    const pool = await startPool(rig.socket, () => ['--client-timeout', '2m'], 'gossip')
     stack.defer(pool.stop)
     let hasPassed = false
     stack.defer(() => void (hasPassed || t.diagnostic(pool.logs())))
