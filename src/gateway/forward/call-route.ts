@@ -919,12 +919,17 @@ export class CallRoute {
     // Hide the node's refusal if the replica's error is known to be the answer.
     if (errorKind === 'unbounded' && this.#isOptional()) return replicaResponse
 
-    // Hide the node's "method not found" if replicas serve the method, and only lack the data of this call.
-    const isExplained =
+    return errorKind === 'unsupported' && this.#isExplainedByReplica(lack) ? replicaResponse : report
+  }
+
+  /** Returns true if replicas serve the method and only lack this call's data, so that "method not found" would mislead. */
+  #isExplainedByReplica({ reason }: Lack): boolean {
+    const lacksBlock = reason === 'old_block' || reason === 'pending'
+    return (
       this.#isOptional() ||
-      EXPLAINED_BY_REPLICA.includes(lack.reason) ||
-      (call.method === 'eth_callMany' && (lack.reason === 'old_block' || lack.reason === 'pending'))
-    return errorKind === 'unsupported' && isExplained ? replicaResponse : report
+      EXPLAINED_BY_REPLICA.includes(reason) ||
+      (this.call.method === 'eth_callMany' && lacksBlock)
+    )
   }
 
   /** Returns true if the replica's error is for its direct callers, whom it tells to use a gateway. */
