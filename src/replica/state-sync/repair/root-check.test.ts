@@ -156,6 +156,15 @@ test('a restart causes a check, unless the last one was recent for its cost', as
   assert.deepEqual(checked.results, ['restart', 'restart'])
 })
 
+test('no routine check starts while masters differ', async () => {
+  const checked = await Checked.create()
+  await checked.blocks(5)
+  checked.conditions = ['feed/masters-differ']
+  checked.world.clock.pause(WEEK_MS)
+  await checked.restart().blocks(20)
+  assert.equal(checked.steps, 0)
+})
+
 test('a state that is not verified is checked, and served meanwhile', async () => {
   const checked = await Checked.create()
   checked.store.commit((writer) => writer.setVerified({ kind: 'unverified' }))

@@ -226,6 +226,9 @@ class RootChecker {
     if (nowMs >= (marker.accusableAtMs ?? 0) && this.#deps.accusation.read() !== undefined) return 'accused'
     if (marker.cause !== undefined) return marker.cause
     if (!state.isVerified) return 'unverified'
+
+    // While masters differ no state is served, and a repair would only apply the same frames again.
+    if (this.#deps.sharedStatus.conditions().includes('feed/masters-differ')) return undefined
     if (this.#isDueToRestart) return 'restart'
 
     const weekOf = (atMs: number): number => Math.floor((atMs - this.#options.weekOffsetMs) / WEEK_MS)
