@@ -72,8 +72,9 @@ test('callers that pause get their large responses, until memory is low', async 
 })
 
 test('responses that were buffered earlier are dropped when memory becomes low, though none is added', async (t) => {
-  const body = new Uint8Array(20_000_000)
-  const limits = { unreadBytesMax: 30_000_000, stalledTimeMinMs: 3_600_000 }
+  // Two responses exceed the limit even if the kernel has taken 10 MB of each.
+  const body = new Uint8Array(40_000_000)
+  const limits = { unreadBytesMax: 45_000_000, stalledTimeMinMs: 3_600_000 }
   const { port, state } = await open(t, () => ({ status: 200, headers: {}, body }), limits)
   const request = () => new Promise<IncomingMessage>((resolve) => get({ port, host: '127.0.0.1' }, resolve))
   const session = await openSession(t, port)
