@@ -43,7 +43,8 @@ async function startEtcd(flags: readonly string[]) {
   }
 
   const [, documented = ''] =
-    /etcdctl role grant-permission drover --prefix (\w+) CLUSTER\//.exec(GUIDE) ?? []
+    /etcdctl role grant-permission drover --prefix (\w+) prod\//.exec(GUIDE) ??
+    assert.fail('the guide has no such command')
   for (const [name, permType] of Object.entries({
     root: 'READ',
     drover: documented.toUpperCase(),
