@@ -307,9 +307,13 @@ test(`no wrong result is served beside another chain, and an unseen difference e
     )
   }
 
-  await waitFor('both replicas to forward the call', WAIT_MS, async () => {
-    const answers = await Promise.all(Array.from({ length: 20 }, () => send(unique(frozen))))
-    return answers.every(({ isRight }) => isRight) || undefined
+  // The finding covers exactly this input, so it takes a new block to get past the gateway's cache.
+  let rightInARow = 0
+  await repeat('both replicas to forward the call', async () => {
+    await mine()
+    await untilLocal(callTo(TOKEN, 5))
+    rightInARow = (await send(frozen)).isRight ? rightInARow + 1 : 0
+    return rightInARow >= 8
   })
   await untilLocal(callTo(CONTEXT, 0))
   const file = join(cluster.dir, 'drover.yaml')
