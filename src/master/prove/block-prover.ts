@@ -565,7 +565,10 @@ export class BlockProver {
     this.#backoffs.get(prover)?.succeeded()
     this.#last = { header, prover, withoutRules: !isExecuted || rules.kind !== 'trusted' }
     this.#suspectExecution = undefined
-    this.#chain.rules().setSuspect(undefined)
+
+    // Keep a suspect that is further ahead, because a master may prove earlier blocks again after a restart.
+    const tracker = this.#chain.rules()
+    if (header.number >= (tracker.suspect()?.number ?? 0)) tracker.setSuspect(undefined)
 
     // Reset the waits for the store. While a gap's blocks are executed on a replica's state, keep the timer
     // for a verified store running, or else each block of that gap would wait for the store again.
