@@ -429,8 +429,8 @@ function withSourceOf(context: RpcContext, number: number, trace: (source: Trace
 
 /** Decodes the parameters of trace_filter, with the defaults of the node's dialect. */
 export function decodeFilter(params: unknown, context: RpcContext): TraceFilter {
-  const { traceFormat, dialect } = context.settings
   const filter = decoders(context).trace_filter(params)
+  const { traceFormat, dialect } = context.settings
   if (traceFormat === 'geth') return filter
 
   const mode = filter.mode ?? (inDialect(dialect, 'filterIntersects') ? 'intersection' : 'union')
