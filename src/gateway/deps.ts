@@ -7,6 +7,7 @@ import type { ScrapableMeter } from '#base/io/meter.ts'
 import type { Transport } from '#base/io/net/transport.ts'
 import type { Random } from '#base/io/random.ts'
 import type { Directory } from '#cluster/link/directory.ts'
+import type { LocalReplica } from '#cluster/link/local.ts'
 import type { PeerTable } from '#cluster/net/peers.ts'
 import type { ForwardLists } from '#ethereum/rpc/pass-through/table.ts'
 import type { Tracer } from '#base/telemetry/tracing/tracer.ts'
@@ -46,6 +47,11 @@ export interface GatewayDeps {
   readonly durableHead?: HeadDeps['durableHead']
   /** Set if this process is one of several that form the gateway. */
   readonly worker?: WorkerDeps | undefined
+  /**
+   * Returns the replica that runs in this thread, if there is one now. The gateway must still find it in `directory`
+   * and connect to it. Reads for the stream of this thread are then function calls.
+   */
+  readonly local?: (() => LocalReplica | undefined) | undefined
   readonly transport: Transport
   /** The table in which connections record the state of their peers. */
   readonly peers?: PeerTable

@@ -9,6 +9,7 @@ import { serveExchange } from '#cluster/net/exchange.ts'
 import type { Caller, ServerIdentity } from '#cluster/net/handshake-machine.ts'
 import { listenForServices } from '#cluster/net/listen.ts'
 import type { Timer } from '#base/io/clock.ts'
+import { toHex } from '#base/lib/bytes.ts'
 import { onTick } from '#base/io/ticks.ts'
 import type { Connection } from '#base/io/net/transport.ts'
 import { encodeMember } from '#cluster/link/codec/hello.ts'
@@ -16,6 +17,7 @@ import { encodeToCaller, type Pace, STATUS_INTERVAL_MS } from '#cluster/link/cod
 import { LINK_VERSIONS, RECORD_VERSIONS_READ, STATE_VERSIONS } from '#cluster/net/versions.ts'
 import { LinkCaller } from './caller.ts'
 import { linkServerLimits } from './limits.ts'
+import type { LocalReplica } from './local.ts'
 import type { LinkServerOptions, LinkServerDeps } from './server-deps.ts'
 
 /**
@@ -29,10 +31,13 @@ const STATE_CONNECTIONS_MAX = 512
  */
 const STALL_MS = 2 * STATUS_INTERVAL_MS.fast
 const LINKS_MAX = linkServerLimits.linksMax.value
+const STREAM_ID_BYTES = 16
 
 export interface LinkServer {
   /** The address that callers connect to. */
   readonly address: string
+  /** Lets a gateway in this thread call the replica's handler directly. */
+  readonly local: LocalReplica
   /**
    * Stops accepting connections and requests, and reports the phase `draining`. Running requests continue.
    */
@@ -54,6 +59,7 @@ export interface Draining {
  * @throws Fault handshake/secret-required, net/port-in-use, net/listen-failed
  */
 export async function startLinkServer(options: LinkServerOptions, deps: LinkServerDeps): Promise<LinkServer> {
+  const streamId = toHex(deps.random.bytes(STREAM_ID_BYTES))
   const callers = new Set<LinkCaller>()
   let draining: Draining | undefined
   const done = Promise.withResolvers<void>()
@@ -137,7 +143,7 @@ export async function startLinkServer(options: LinkServerOptions, deps: LinkServ
     speedUp()
   }
 
-  const listener = await listenForServices(options.address, serverIdentityOf(options, deps), {
+  const listener = await listenForServices(options.address, serverIdentityOf(options, streamId, deps), {
     ...deps,
     logger: deps.log,
     take,
@@ -151,6 +157,7 @@ export async function startLinkServer(options: LinkServerOptions, deps: LinkServ
 
   return {
     address: listener.address,
+    local: { streamId },
     inFlight,
     drain() {
       if (draining === undefined) {
@@ -173,6 +180,7 @@ export async function startLinkServer(options: LinkServerOptions, deps: LinkServ
 
 function serverIdentityOf(
   { member, secret }: LinkServerOptions,
+  streamId: string,
   { state, clientAgeMs }: LinkServerDeps,
 ): ServerIdentity {
   return {
@@ -183,6 +191,11 @@ function serverIdentityOf(
       ...(state && { state: { versions: STATE_VERSIONS, secret } }),
     },
     about: () =>
-      encodeMember({ ...member, recordVersion: RECORD_VERSIONS_READ.to, clientAgeMs: clientAgeMs?.() }),
+      encodeMember({
+        ...member,
+        streamId,
+        recordVersion: RECORD_VERSIONS_READ.to,
+        clientAgeMs: clientAgeMs?.(),
+      }),
   }
 }

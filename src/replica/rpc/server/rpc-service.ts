@@ -13,6 +13,7 @@ import type { Spools } from '#base/io/storage/spools.ts'
 import { orAborted } from '#base/lib/abort.ts'
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
 import type { Scope } from '#base/lib/scope.ts'
+import type { LocalReplica } from '#cluster/link/local.ts'
 import type { Draining, LinkServer } from '#cluster/link/server.ts'
 import { createRpcHandler, type RpcHandlerDeps } from '#replica/rpc/batch/rpc-handler.ts'
 import { createOffload } from '#replica/rpc/compute/offload.ts'
@@ -52,6 +53,8 @@ export interface RpcService {
   readonly gate: HttpGate
   /** Called when a streamed response fails after the handler has returned. */
   readonly onBroken: (cause: unknown) => void
+  /** Returns the replica for a gateway in this thread (`GatewayDeps.local`), or undefined until the link is open. */
+  readonly local: () => LocalReplica | undefined
   /** Resolves when the store is open or the scope is closed. */
   readonly storeOpened: Promise<void>
   /** Stops accepting requests from gateways, and marks this thread as not ready. */
@@ -145,6 +148,7 @@ export async function startRpcService(
       responsesAborted.add(1)
       deps.log.warn('streamed response aborted', { error: messageOf(cause), code: faultCode(cause) })
     },
+    local: () => link?.local,
     storeOpened: storeOpened.promise,
     drain() {
       draining = true
