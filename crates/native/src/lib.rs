@@ -4,6 +4,7 @@
 #![feature(alloc_error_hook)]
 
 mod allocator;
+pub mod crashes;
 mod crypto;
 pub mod evm;
 pub mod process;
