@@ -74,7 +74,9 @@ const TOO_LONG: RpcResponse = { error: { code: -32600, message: 'request too lar
 const TIMED_OUT: RpcResponse = { error: { code: -32002, message: 'request timed out: no gateway responded' } }
 /** EIP-1193's "disconnected" error code. */
 const CLOSED: RpcResponse = { error: { code: 4900, message: 'the connection was closed' } }
-const CHANGES_LOST: RpcResponse = { error: { code: 4900, message: 'connection lost: filter changes may be missing' } }
+const CHANGES_LOST: RpcResponse = {
+  error: { code: 4900, message: 'connection lost: filter changes may be missing' },
+}
 /** Liveness probe. It fails on a gateway that is partitioned from its cluster. */
 const PROBE = '{"jsonrpc":"2.0","id":0,"method":"eth_blockNumber","params":[]}'
 
@@ -145,7 +147,8 @@ export class Connection {
    * @returns whether the subscription existed
    */
   unsubscribe(id: string): boolean {
-    for (const [remoteId, subscription] of this.#running) if (subscription.id === id) this.#sendUnsubscribe(remoteId)
+    for (const [remoteId, subscription] of this.#running)
+      if (subscription.id === id) this.#sendUnsubscribe(remoteId)
     return this.#openIds.delete(id)
   }
 
@@ -233,7 +236,11 @@ export class Connection {
 
   /** Subscribes again at the head, because the gateway cannot continue after the cursor. */
   #restart(subscription: Subscription, { message }: RpcError): void {
-    this.#sendSubscribe({ ...subscription, cursor: undefined, gap: new GapError(subscription.params[0], message) })
+    this.#sendSubscribe({
+      ...subscription,
+      cursor: undefined,
+      gap: new GapError(subscription.params[0], message),
+    })
   }
 
   /**
@@ -249,7 +256,10 @@ export class Connection {
     this.#call('eth_subscribe', params, ({ result, error }) => {
       if (error === undefined) this.#onSubscribed(subscription, result as string)
       else if (error.code === TRY_AGAIN && attempt < SUBSCRIBE_ATTEMPTS_MAX)
-        setTimeout(() => this.#sendSubscribe(subscription, losses === this.#losses ? attempt + 1 : 0), backoffMs(attempt))
+        setTimeout(
+          () => this.#sendSubscribe(subscription, losses === this.#losses ? attempt + 1 : 0),
+          backoffMs(attempt),
+        )
       else if (subscription.cursor !== undefined) this.#restart(subscription, error)
       else if (this.#openIds.delete(subscription.id))
         subscription.onError(new Error(`subscription rejected: ${error.message}`, { cause: error }))

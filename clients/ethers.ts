@@ -1,5 +1,11 @@
 /** An ethers 6 provider whose subscriptions survive the loss of a gateway (see README.md). */
-import { type JsonRpcApiProviderOptions, Log, type Networkish, type ProviderEvent, SocketProvider } from 'ethers'
+import {
+  type JsonRpcApiProviderOptions,
+  Log,
+  type Networkish,
+  type ProviderEvent,
+  SocketProvider,
+} from 'ethers'
 import { Connection, type ConnectionOptions, type RpcResponse } from './connection.ts'
 
 export interface DroverProviderOptions extends ConnectionOptions, JsonRpcApiProviderOptions {
@@ -17,11 +23,7 @@ export class DroverProvider extends SocketProvider {
   #lastEmit: Promise<unknown> = Promise.resolve()
 
   /** @param urls gateways of one cluster, tried round-robin */
-  constructor(
-    urls: string | readonly string[],
-    network?: Networkish,
-    options?: DroverProviderOptions,
-  ) {
+  constructor(urls: string | readonly string[], network?: Networkish, options?: DroverProviderOptions) {
     super(network, options)
     this.#connection = new Connection(urls, options)
     this.#onRemovedLog = options?.onRemovedLog
@@ -57,7 +59,9 @@ export class DroverProvider extends SocketProvider {
     if (method !== 'eth_subscribe') return this.#connection.request(method, params)
     const subscription = this.#connection.subscribe(params, {
       onEvent: (result) => {
-        void this._processMessage(JSON.stringify({ method: 'eth_subscription', params: { subscription, result } }))
+        void this._processMessage(
+          JSON.stringify({ method: 'eth_subscription', params: { subscription, result } }),
+        )
       },
       onError: (error) => void this.emit('error', error),
     })

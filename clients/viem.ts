@@ -23,9 +23,13 @@ export function drover(urls: string | readonly string[], options?: ConnectionOpt
   }
   const subscribe: Subscribe = async ({ params, onData, onError = () => {} }) => {
     const envelope = { jsonrpc: '2.0', id: 0 } as const
-    const onEvent = (result: unknown, cursor?: string) => onData({ ...envelope, result, ...(cursor && { cursor }) })
+    const onEvent = (result: unknown, cursor?: string) =>
+      onData({ ...envelope, result, ...(cursor && { cursor }) })
     const id = connection.subscribe(params, { onEvent, onError })
-    return { subscriptionId: id, unsubscribe: async () => ({ ...envelope, result: connection.unsubscribe(id) }) }
+    return {
+      subscriptionId: id,
+      unsubscribe: async () => ({ ...envelope, result: connection.unsubscribe(id) }),
+    }
   }
   return ({ retryCount }) =>
     createTransport(

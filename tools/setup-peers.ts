@@ -3,7 +3,7 @@
  * which is not committed. It uses only package registries, and skips programs that are already installed. A geth
  * of another version is replaced.
  *
- *   --system      also installs Chromium, Prometheus, HAProxy, shells and network tools with apt-get, which needs root
+ *   --system      also installs Chromium, Prometheus, HAProxy, shells, network tools and build tools with apt-get, as root
  *   --platforms   also installs buildah, debootstrap, systemd and an emulator of arm64 in the same way
  *   --libraries   also installs web3.js, web3.py, cast and Ponder
  *   --programs    installs only geth and the programs that test/e2e/programs and test/e2e/portable run
@@ -85,6 +85,8 @@ const KAFKA_ARTIFACTS = [
 const COPY = 'org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies'
 /** Debian packages, each with a program that it provides. `npm run test:chaos -- faults` needs those from iproute2 on. */
 const SYSTEM_PACKAGES = {
+  cmake: 'cmake',
+  'g++-aarch64-linux-gnu': 'aarch64-linux-gnu-g++',
   chromium: 'chromium',
   prometheus: 'prometheus',
   haproxy: 'haproxy',

@@ -32,10 +32,15 @@ jobs:
         with:
           distribution: temurin
           java-version: 25
-      - name: Install Maven for Kafka
-        run: apt-get update && apt-get install -y --no-install-recommends maven procps
+      - name: Install Maven for Kafka, and rustup
+        run: apt-get update && apt-get install -y --no-install-recommends maven procps rustup
       - uses: actions/cache@v4
         with:
           path: .peers
           key: peers-${{ runner.arch }}-${{ hashFiles('tools/setup-peers.ts', 'test/support/geth-version.ts', 'src/ethereum/rpc/dialect/geth-version.ts') }}
+      - uses: actions/cache@v4
+        with:
+          path: ~/.cache/drover-native
+          key: native-${{ hashFiles('crates/*/manifest.json', 'vendor/lmdb/prebuilds/*/manifest.json') }}
+          restore-keys: native-
       - run: .ci/run

@@ -1,7 +1,7 @@
 /**
  * Checks that the committed binaries match their sources, without a Rust toolchain. A crate's `manifest.json`
  * records the compilers, a hash of the sources and the SHA-256 of the binary, and `npm run check` recomputes both
- * hashes. `npm run build` records them. Only `rebuild-binaries.ts` proves that the sources produce the
+ * hashes. `npm run build` records them. Only `tools/native.ts` proves that the sources produce the
  * binary.
  */
 import { execFileSync } from 'node:child_process'

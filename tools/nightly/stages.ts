@@ -77,6 +77,6 @@ export function stagesOf({ day, seed, isFull }: Night): Stage[] {
       ],
     },
     { name: 'mutation', peers: [], commands: [`mutate.ts --day ${day} --minutes ${isFull ? 60 : 4}`] },
-    ...(isFull ? [{ name: 'binaries', peers: [], commands: ['rebuild-binaries.ts'] }] : []),
+    ...(isFull ? [{ name: 'binaries', peers: ['--system'], commands: ['native.ts --all'] }] : []),
   ]
 }
