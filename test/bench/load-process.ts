@@ -1,11 +1,12 @@
 /**
  * Entry point of the load generator process (see load.ts). It uses raw sockets with one request in flight on
- * each, and checks responses without parsing them. It bypasses Node's streams, which would make it slower
- * than the servers that it measures.
+ * each, and checks responses without parsing them.
  */
+import { randomBytes } from 'node:crypto'
 import { connect, type Socket } from 'node:net'
-import { DirectWriter } from '#base/io/node/net/direct/direct-write.ts'
-import type { LoadMessage, LoadSpec, LoadReport } from './load.ts'
+import { gunzipSync } from 'node:zlib'
+import { LARGE_RESPONSE_BYTES, type LoadMessage, type LoadReport, type LoadSpec } from './load.ts'
+import { type ResponseListener, ResponseReader } from './response-reader.ts'
 
 /** Maximum number of recorded latencies. A longer run keeps only the first ones. */
 const LATENCIES_MAX = 2_000_000
@@ -13,8 +14,8 @@ const RESPONSE_BYTES_MAX = 256 * 1024 * 1024
 const FAILURE_TEXT_MAX = 300
 
 const START_BYTES = 2_048
-const READ_BUFFER = Buffer.allocUnsafeSlow(256 * 1024)
-const CHUNKS_END = '0\r\n\r\n'
+const READ_BUFFER = Buffer.allocUnsafeSlow(1024 * 1024)
+const ERROR = Buffer.from('"error":')
 
 process.on('message', (spec: LoadSpec) => {
   const send = (message: LoadMessage): void => void process.send?.(message)
@@ -33,14 +34,10 @@ const sentBefore = new Map<string, number>()
 async function run(spec: LoadSpec): Promise<LoadReport> {
   const list = `${spec.port} ${spec.bodies.length}`
   const from = (sentBefore.get(list) ?? 0) % spec.bodies.length
-  const requests = [...spec.bodies.slice(from), ...spec.bodies.slice(0, from)].map((body) =>
-    render(spec, body),
-  )
-  const connections = await Promise.all(
-    Array.from({ length: spec.connections }, () => open(spec.host, spec.port)),
-  )
+  const bodies = [...spec.bodies.slice(from), ...spec.bodies.slice(0, from)]
+  const connections = await Promise.all(Array.from({ length: spec.connections }, () => open(spec)))
   try {
-    const report = await exchange(spec, requests, connections)
+    const report = await exchange({ ...spec, bodies }, connections)
     sentBefore.set(list, from + report.requests)
     return report
   } finally {
@@ -48,120 +45,181 @@ async function run(spec: LoadSpec): Promise<LoadReport> {
   }
 }
 
-function exchange(
-  { until, pauseMs = 0, expected = '"result"' }: LoadSpec,
-  requests: readonly Buffer[],
-  connections: readonly Connection[],
-): Promise<LoadReport> {
-  const { promise, resolve, reject } = Promise.withResolvers<LoadReport>()
+async function exchange(spec: LoadSpec, connections: readonly Connection[]): Promise<LoadReport> {
+  const { bodies, until, pauseMs = 0, expected = '"result"', sampled = [] } = spec
+  const requests = bodies.map((body) => (spec.webSocket ? frameOf(body) : postOf(spec, body)))
   const latenciesMs: number[] = []
   const startMs = performance.now()
   const endMs = 'seconds' in until ? startMs + until.seconds * 1_000 : Number.POSITIVE_INFINITY
   const requestsMax = 'requests' in until ? until.requests : Number.POSITIVE_INFINITY
+  const counts = { requests: 0, failures: 0, responseBytes: 0, largeUncompressed: 0 }
+  const kept: { request: string; response: Response }[] = []
   let sent = 0
-  let completed = 0
-  let responseBytes = 0
-  let failures = 0
   let firstFailure: string | undefined
 
-  const finish = (): void => {
-    latenciesMs.sort((a, b) => a - b)
-    const at = (share: number): number =>
-      latenciesMs[Math.min(latenciesMs.length - 1, Math.floor(latenciesMs.length * share))] ?? 0
-    const seconds = (performance.now() - startMs) / 1_000
-    const counted = { requests: completed, failures, ...(firstFailure !== undefined && { firstFailure }) }
-    resolve({ ...counted, seconds, responseBytes, p50Ms: at(0.5), p99Ms: at(0.99), maxMs: at(1) })
+  const count = (response: Response): void => {
+    counts.requests++
+    counts.responseBytes += response.bytes
+    if (!response.isGzip && response.bytes >= LARGE_RESPONSE_BYTES) counts.largeUncompressed++
+    if (response.isSuccess(expected)) return
+    counts.failures++
+    firstFailure ??= response.excerpt()
   }
 
-  const drive = (connection: Connection): void => {
-    const { socket } = connection
-    const direct = new DirectWriter(socket)
+  const drive = (connection: Connection): Promise<void> => {
+    const { promise, resolve, reject } = Promise.withResolvers<void>()
     let sentMs = 0
-    let response = new ResponseReader()
+    let response: Response
     const next = (nowMs: number): void => {
-      if (nowMs >= endMs || sent >= requestsMax) {
-        if (completed === sent) finish()
-        return
-      }
+      if (nowMs >= endMs || sent >= requestsMax) return resolve()
+      const index = sent % bodies.length
+      const request = bodies[index] as string
+      const isKept = sampled.includes(sent++)
+      response = new Response({ isKept, isBatch: request.startsWith('[') })
+      if (isKept) kept.push({ request, response })
       sentMs = nowMs
-      const request = requests[sent++ % requests.length] as Buffer
-      const written = direct.write(request)
-      if (written < request.length) socket.write(request.subarray(written))
+      connection.socket.write(requests[index] as Buffer)
     }
-    connection.onRead = (length) => {
-      const isComplete = response.add(length)
-      if (response.bytes > RESPONSE_BYTES_MAX) return reject(new Error('a response exceeds 256 MiB'))
-      if (!isComplete) return
-      completed++
-      responseBytes += response.bytes
-      if (!response.start.startsWith('200', 9) || !response.start.includes(expected)) {
-        failures++
-        firstFailure ??= response.start.slice(0, FAILURE_TEXT_MAX)
-      }
-      response = new ResponseReader()
-      const nowMs = performance.now()
-      if (latenciesMs.length < LATENCIES_MAX) latenciesMs.push(nowMs - sentMs)
-      if (pauseMs === 0) next(nowMs)
-      else setTimeout(() => next(performance.now()), pauseMs)
+
+    connection.listener = {
+      onHead: (head) => response.addHead(head),
+      onBody(piece) {
+        response.addBody(piece)
+        if (response.bytes > RESPONSE_BYTES_MAX) reject(new Error('a response exceeds 256 MiB'))
+      },
+      onEnd() {
+        count(response)
+        const nowMs = performance.now()
+        if (latenciesMs.length < LATENCIES_MAX) latenciesMs.push(nowMs - sentMs)
+        if (pauseMs === 0) next(nowMs)
+        else setTimeout(() => next(performance.now()), pauseMs)
+      },
     }
-    socket.on('error', reject)
-    socket.on('close', () => reject(new Error('the server closed a connection')))
+    connection.socket.on('error', reject)
+    connection.socket.on('close', () => reject(new Error('the server closed a connection')))
     next(startMs)
+    return promise
   }
-  for (const connection of connections) drive(connection)
-  return promise
+
+  await Promise.all(connections.map(drive))
+  const seconds = (performance.now() - startMs) / 1_000
+
+  latenciesMs.sort((a, b) => a - b)
+  const at = (share: number): number =>
+    latenciesMs[Math.min(latenciesMs.length - 1, Math.floor(latenciesMs.length * share))] ?? 0
+  return {
+    ...counts,
+    ...(firstFailure !== undefined && { firstFailure }),
+    samples: kept.map(({ request, response }) => ({ request, response: response.text() })),
+    seconds,
+    p50Ms: at(0.5),
+    p99Ms: at(0.99),
+    maxMs: at(1),
+  }
 }
 
-/** Detects the end of an HTTP response while keeping only its first and last bytes. */
-class ResponseReader {
-  start = ''
+/** What the checks need of a response: its first bytes, or all of them if it is a sample. */
+class Response {
   bytes = 0
-  #end = ''
+  isGzip = false
+  /** A WebSocket message has none. */
+  #head: string | undefined
+  #start = ''
+  /** The first error in a batch. */
+  #error: string | undefined
+  readonly #isBatch: boolean
+  readonly #pieces: Buffer[] | undefined
 
-  /** Consumes the first `length` bytes of READ_BUFFER. Returns true once the response is complete. */
-  add(length: number): boolean {
-    this.bytes += length
-    this.start += READ_BUFFER.toString('latin1', 0, Math.min(length, START_BYTES - this.start.length))
-    const headEnd = this.start.indexOf('\r\n\r\n')
-    if (headEnd < 0) return false
-    const declared = /\r\ncontent-length: *(\d+)/i.exec(this.start)?.[1]
-    if (declared !== undefined) return this.bytes >= headEnd + 4 + Number(declared)
-    this.#end = (this.#end + READ_BUFFER.toString('latin1', length - CHUNKS_END.length, length)).slice(
-      -CHUNKS_END.length,
-    )
-    return this.bytes > headEnd + 4 && this.#end === CHUNKS_END
+  constructor({ isKept, isBatch }: { readonly isKept: boolean; readonly isBatch: boolean }) {
+    this.#isBatch = isBatch
+    this.#pieces = isKept ? [] : undefined
+  }
+
+  addHead(head: string): void {
+    this.#head = head
+    this.isGzip = /\r\ncontent-encoding: *gzip/i.test(head)
+  }
+
+  addBody(piece: Buffer): void {
+    if (this.bytes < START_BYTES) this.#start += piece.toString('latin1', 0, START_BYTES - this.bytes)
+    this.bytes += piece.length
+    this.#pieces?.push(Buffer.from(piece))
+
+    const errorAt = this.#isBatch ? piece.indexOf(ERROR) : -1
+    if (errorAt >= 0) this.#error ??= piece.toString('latin1', errorAt, errorAt + FAILURE_TEXT_MAX)
+  }
+
+  isSuccess(expected: string): boolean {
+    const isOk = this.#head?.startsWith('200', 'HTTP/1.1 '.length) ?? true
+    return isOk && this.#error === undefined && (this.isGzip || this.#start.includes(expected))
+  }
+
+  excerpt(): string {
+    const statusLine = this.#head?.split('\r\n', 1)[0] ?? 'message'
+    return `${statusLine} ${this.#error ?? this.#start}`.slice(0, FAILURE_TEXT_MAX)
+  }
+
+  text(): string {
+    const body = Buffer.concat(this.#pieces ?? [])
+    return (this.isGzip ? gunzipSync(body) : body).toString()
   }
 }
 
-function render({ host, port, path = '/', headerLines = [] }: LoadSpec, body: string): Buffer {
-  const bytes = Buffer.from(body)
-  const lines = [
-    `POST ${path} HTTP/1.1`,
-    `host: ${host}:${port}`,
-    'content-type: application/json',
-    `content-length: ${bytes.length}`,
-    ...headerLines,
-  ]
-  return Buffer.concat([Buffer.from(`${lines.join('\r\n')}\r\n\r\n`), bytes])
+function postOf(spec: LoadSpec, body: string): Buffer {
+  const lines = ['content-type: application/json', `content-length: ${Buffer.byteLength(body)}`]
+  return Buffer.from(headOf('POST', spec, lines) + body)
+}
+
+function headOf(method: string, spec: LoadSpec, lines: readonly string[]): string {
+  const { host, port, path = '/', headerLines = [] } = spec
+  return [`${method} ${path} HTTP/1.1`, `host: ${host}:${port}`, ...lines, ...headerLines, '\r\n'].join(
+    '\r\n',
+  )
+}
+
+/** Encodes a masked text frame of less than 64 KiB (RFC 6455, section 5.2). */
+function frameOf(body: string): Buffer {
+  const payload = Buffer.from(body)
+  if (payload.length > 0xffff) throw new Error('a WebSocket request exceeds 64 KiB')
+  const length =
+    payload.length < 126 ? [0x80 | payload.length] : [0xfe, payload.length >> 8, payload.length & 0xff]
+  // Servers skip a mask of zero.
+  const mask = 0x55
+  return Buffer.concat([
+    Buffer.of(0x81, ...length, mask, mask, mask, mask),
+    payload.map((byte) => byte ^ mask),
+  ])
 }
 
 interface Connection {
   readonly socket: Socket
-  onRead: (length: number) => void
+  listener: ResponseListener
 }
 
-function open(host: string, port: number): Promise<Connection> {
+function open(spec: LoadSpec): Promise<Connection> {
   const { promise, resolve, reject } = Promise.withResolvers<Connection>()
+  const reader = new ResponseReader({
+    onHead: (head) => connection.listener.onHead(head),
+    onBody: (piece) => connection.listener.onBody(piece),
+    onEnd: () => connection.listener.onEnd(),
+  })
   const callback = (length: number): boolean => {
-    connection.onRead(length)
+    reader.push(READ_BUFFER.subarray(0, length))
     return true
   }
+  const { host, port } = spec
   const socket = connect({ host, port, noDelay: true, onread: { buffer: READ_BUFFER, callback } })
-  const connection: Connection = { socket, onRead: () => {} }
+  const onUpgrade = (head: string): void =>
+    head.startsWith('HTTP/1.1 101') ? resolve(connection) : reject(new Error(`no WebSocket: ${head}`))
+  const connection: Connection = { socket, listener: { onHead: onUpgrade, onBody() {}, onEnd() {} } }
+
   socket.once('error', reject)
   socket.once('connect', () => {
-    socket.off('error', reject)
-    resolve(connection)
+    if (!spec.webSocket) return resolve(connection)
+    const key = `sec-websocket-key: ${randomBytes(16).toString('base64')}`
+    socket.write(
+      headOf('GET', spec, ['connection: Upgrade', 'upgrade: websocket', 'sec-websocket-version: 13', key]),
+    )
   })
   return promise
 }

@@ -1,5 +1,5 @@
 /**
- * An HTTP load generator. It runs in a separate process, so that it does not count as the server's CPU time.
+ * A load generator for HTTP and WebSocket. It runs in a separate process, so that it does not count as the server's CPU time.
  * N connections, each with one request in flight, send JSON-RPC bodies round-robin. `measure` also reports
  * the CPU time of the server's processes.
  */
@@ -8,12 +8,17 @@ import { cpuSeconds, stopProcess, nextMessage, spawnNode } from './pinned-proces
 
 const ENTRY = join(import.meta.dirname, 'load-process.ts')
 
+/** From this size on, Drover compresses a response if the caller accepts that. */
+export const LARGE_RESPONSE_BYTES = 16_384
+
 export interface LoadSpec {
   readonly host: string
   readonly port: number
   /** Default: `/` */
   readonly path?: string
-  /** Text that a successful response has in its first 2 KiB. Default: `"result"` */
+  /** Whether the connections are upgraded, and the bodies sent as messages. */
+  readonly webSocket?: boolean
+  /** Text that a successful response has in its first 2 KiB, unless it is compressed. Default: `"result"` */
   readonly expected?: string
   readonly connections: number
   /** Request bodies, sent round-robin across all connections. */
@@ -22,16 +27,21 @@ export interface LoadSpec {
   readonly headerLines?: readonly string[]
   /** Think time of each connection between a response and its next request. Default: none */
   readonly pauseMs?: number
+  /** The numbers of the requests, from 0, whose responses the report includes. */
+  readonly sampled?: readonly number[]
   readonly until: { readonly seconds: number } | { readonly requests: number }
 }
 
 export interface LoadReport {
   readonly requests: number
-  /** The number of responses without status 200 or without the expected text. */
+  /** The number of responses without status 200, without the expected text, or with an error in a batch. */
   readonly failures: number
   readonly firstFailure?: string
   readonly seconds: number
   readonly responseBytes: number
+  /** The number of responses of at least `LARGE_RESPONSE_BYTES` that came without gzip. */
+  readonly largeUncompressed: number
+  readonly samples: readonly { readonly request: string; readonly response: string }[]
   readonly p50Ms: number
   readonly p99Ms: number
   readonly maxMs: number
@@ -71,6 +81,20 @@ export function startLoad({ core }: { readonly core: number }): LoadGenerator {
 }
 
 /**
+ * Runs a load at the host and port of a URL.
+ *
+ * @throws if any request fails
+ */
+export async function runAt(
+  load: LoadGenerator,
+  url: string,
+  spec: Omit<LoadSpec, 'host' | 'port'>,
+): Promise<LoadReport> {
+  const { hostname, port } = new URL(url)
+  return checked(await load.run({ ...spec, host: hostname, port: Number(port) }))
+}
+
+/**
  * Runs a load, and also measures the CPU microseconds per request of the server's processes.
  *
  * @throws if any request fails
@@ -82,12 +106,15 @@ export async function measure(
 ): Promise<LoadReport & { readonly us: number }> {
   const used = (): number => serverPids.reduce((sum, pid) => sum + cpuSeconds(pid), 0)
   const before = used()
-  const report = await load.run(spec)
-  if (report.failures > 0)
-    throw new Error(
-      `${report.failures} of ${report.requests} requests failed; the first response: ${report.firstFailure}`,
-    )
+  const report = checked(await load.run(spec))
   return { ...report, us: ((used() - before) * 1e6) / report.requests }
+}
+
+function checked(report: LoadReport): LoadReport {
+  const { failures, requests, firstFailure } = report
+  if (failures > 0)
+    throw new Error(`${failures} of ${requests} requests failed; the first response: ${firstFailure}`)
+  return report
 }
 
 export function median(values: readonly number[]): number {
