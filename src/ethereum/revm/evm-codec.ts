@@ -259,22 +259,6 @@ export function decodeOutcome(bytes: Uint8Array, missing: readonly MissingKey[])
   }
 }
 
-/**
- * The offset of the output's length in an outcome: after the status, five gas values, and a flag with the
- * created address.
- */
-const OUTPUT_AT = 1 + 5 * 8 + 1 + 20
-
-/** Returns a view of the output if the outcome is a success, without decoding the rest. */
-export function outputOfSuccess(bytes: Uint8Array): Uint8Array | undefined {
-  if (STATUS[bytes[0] as number] !== 'success') return undefined
-
-  // Read the output's length, a little-endian u32.
-  let length = 0
-  for (let i = 3; i >= 0; i--) length = 256 * length + (bytes[OUTPUT_AT + i] as number)
-  return bytes.subarray(OUTPUT_AT + 4, OUTPUT_AT + 4 + length)
-}
-
 function decodeLogs(r: FlatReader): EvmLog[] {
   return r.list(r.u32(), () => readLog(r))
 }

@@ -21,7 +21,6 @@ import {
   encodeEnvironment,
   encodeSystemCalls,
   encodeTransaction,
-  outputOfSuccess,
 } from './evm-codec.ts'
 import { FlatWriter } from './flat-bytes.ts'
 import type {
@@ -31,11 +30,9 @@ import type {
   EvmOutcome,
   EvmTransaction,
   HostState,
-  MissingKey,
   SystemCall,
 } from './evm-values.ts'
 import { createHost } from './host-imports.ts'
-import { flagsOf, type JsonCallLimits, type JsonOutcome } from './json-call.ts'
 import { eventMaskOf, type RunWatcher } from './run-watcher.ts'
 
 /** The initial size of the buffer for inputs. It is enough for most, and the writer grows for larger ones. */
@@ -69,13 +66,6 @@ export interface Evm {
     isSliceOver: () => boolean,
     watcher?: RunWatcher,
   ): Steps<EvmOutcome>
-  /**
-   * Like `bind` and `callInSteps`, but takes the JSON text of an `eth_call` request, which native code
-   * decodes.
-   *
-   * @param host is read whenever the run continues, so its fields may be replaced while it is suspended
-   */
-  callJson(request: Uint8Array, limits: JsonCallLimits, host: RunHost): Steps<JsonOutcome>
   /** Begins a block session and drops any open one. The session keeps all changes until `finish`. */
   begin(): void
   /** Sets the index in the block's access list (EIP-7928) for the following runs; `begin` sets it to 0. */
@@ -109,7 +99,7 @@ export interface Evm {
 }
 
 /** The state and callbacks that a resumable run uses. */
-export interface RunHost {
+interface RunHost {
   readonly state: HostState | undefined
   readonly pace: Pace
   readonly isSliceOver: (() => boolean) | undefined
@@ -184,20 +174,7 @@ export function createEvm(): Evm {
         instance.input(input)
         return instance.exports.call(input.length, watcher ? eventMaskOf(watcher) : 0, 0, id)
       }
-      return wasm.inSteps({ state, pace, isSliceOver, watcher }, start, decodeOutcome)
-    },
-    callJson(request, limits, host) {
-      wasm.setEnvironment(limits.environment, writer)
-      const start = (instance: EvmInstance, id: number): number => {
-        assert(instance.exports.call_json !== undefined, 'only the native build runs a call from its JSON')
-        instance.input(request)
-        return instance.exports.call_json(limits.gasMax, flagsOf(limits), id)
-      }
-
-      // A portable call is *guarded*: it may run only the opcodes that the node has confirmed. Its outcome is
-      // decoded in full, whereas any other successful call needs only its output.
-      const isGuarded = limits.environment.confirmedOpcodes !== undefined
-      return wasm.inSteps(host, start, isGuarded ? decodeJsonOutcome : decodeOutputOrOutcome)
+      return wasm.inSteps({ state, pace, isSliceOver, watcher }, start)
     },
     begin() {
       expectDone(wasm.enter(({ exports }) => exports.block_begin()))
@@ -293,11 +270,7 @@ class GuardedInstance {
    *
    * @param start calls the export under the given id, and returns its result
    */
-  *inSteps<T>(
-    run: RunHost,
-    start: (instance: EvmInstance, id: number) => number,
-    decode: (output: Uint8Array, missing: readonly MissingKey[]) => T,
-  ): Steps<T> {
+  *inSteps(run: RunHost, start: (instance: EvmInstance, id: number) => number): Steps<EvmOutcome> {
     const { host } = this
     let id = 1
     while (this.#suspended.has(id)) id++
@@ -323,7 +296,7 @@ class GuardedInstance {
         }
 
         this.#rethrow()
-        if (heldBytes === 0) return decode(instance.outputView(), host.missing)
+        if (heldBytes === 0) return decodeOutcome(instance.outputView(), host.missing)
 
         this.#suspended.add(id)
         yield heldBytes
@@ -417,17 +390,6 @@ class GuardedInstance {
     this.#free()
     return new Fault('wasm/trap', `EVM trapped: ${message}`, {}, { cause })
   }
-}
-
-/** Decodes the outcome of `call_json`. An empty one means that the native code has declined the request. */
-function decodeJsonOutcome(bytes: Uint8Array, missing: readonly MissingKey[]): JsonOutcome {
-  return bytes.length === 0 ? { kind: 'declined' } : decodeOutcome(bytes, missing)
-}
-
-/** Like `decodeJsonOutcome`, but returns only the output of a successful call, which saves decoding the rest. */
-function decodeOutputOrOutcome(bytes: Uint8Array, missing: readonly MissingKey[]): JsonOutcome {
-  const output = missing.length === 0 ? outputOfSuccess(bytes) : undefined
-  return output === undefined ? decodeJsonOutcome(bytes, missing) : { kind: 'output', output }
 }
 
 function send(wasm: EvmInstance, environment: Uint8Array): void {

@@ -29,8 +29,6 @@ export interface EvmExports {
    * memory that it holds while it is suspended under `id`.
    */
   call(length: number, kinds: number, stepsBytesMax: number, id: number): number
-  /** Only in the native build. Like `call`, for the text of a request (json-call.ts). */
-  call_json?(gasMax: number, flags: number, id: number): number
   call_resume(id: number): number
   call_abandon(id: number): void
   block_begin(): number

@@ -109,7 +109,6 @@ export class NativeInstance implements EvmInstance {
       block_set_code: () => this.#run(12),
       block_finish: () => this.#enter(13),
       block_abandon: () => this.#enter(14),
-      call_json: (gasMax, flags, id) => this.#run(15, gasMax, flags, id),
     }
   }
 

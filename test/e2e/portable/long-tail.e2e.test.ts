@@ -17,13 +17,11 @@ import { SIZES } from '#test/bench/long-tail/model.ts'
 import { bodyAt, type Request } from '#test/bench/long-tail/requests.ts'
 import {
   compareWithNode,
-  type Exchange,
   localShare,
   sendTraffic,
   sharesByKind,
 } from '#test/bench/long-tail/traffic.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
-import { addon } from '#test/support/evm-builds.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { sized } from '#test/support/size.ts'
 import { scaled } from '#test/support/wait.ts'
@@ -34,7 +32,6 @@ const REQUESTS_PER_SECOND = 50
 /** Two minutes have about 60 requests of the rarest kind, and every run draws the same ones. */
 const SECONDS = { warmUp: 60, steady: 120, afterRestart: 10 }
 const LOCAL_SHARE_MIN = { steady: 0.97, eachKind: 0.85, afterRestart: 0.95 }
-const FAST_SHARE_MIN = 0.8
 const FORECAST = { requests: 3_000, seconds: 30, errorMax: 0.03 }
 
 test("an L2's calls and estimates stay off a geth whose rules are hidden", {
@@ -118,7 +115,6 @@ async function checkTraffic(t: TestContext, bed: Bed, model: Model): Promise<voi
   const send = (seconds: number) => sendTraffic(bed, model.draw(REQUESTS_PER_SECOND * seconds), seconds)
   const warmUp = await send(SECONDS.warmUp)
   const steady = await send(SECONDS.steady)
-  await checkFastShare(t, bed, [...warmUp, ...steady])
 
   // Wait until the gateway uses the restarted replica, because the other would otherwise serve everything.
   const replica = bed.cluster.replicas[0]?.process ?? assert.fail('the cluster has no replica')
@@ -141,21 +137,4 @@ async function checkTraffic(t: TestContext, bed: Bed, model: Model): Promise<voi
   ]
   for (const { what, share } of shares) t.diagnostic(`${what}: ${(100 * share).toFixed(1)} % local`)
   for (const { what, share, min } of shares) assert.ok(share >= min, `${what}: ${share} is below ${min}`)
-}
-
-/** Checks how many of the `eth_call` requests so far have ended on the fast path. */
-async function checkFastShare(
-  t: TestContext,
-  { cluster }: Bed,
-  exchanges: readonly Exchange[],
-): Promise<void> {
-  let fastCalls = 0
-  for (const { url } of cluster.replicas) {
-    const metrics = await (await fetch(`${url}/metrics`)).text()
-    fastCalls += Number(/^drover_replica_fast_calls_total (\d+)/m.exec(metrics)?.[1] ?? 0)
-  }
-
-  const share = fastCalls / exchanges.filter(({ request }) => request.method === 'eth_call').length
-  t.diagnostic(`${(100 * share).toFixed(1)} % of the calls on the fast path`)
-  if (addon !== undefined) assert.ok(share >= FAST_SHARE_MIN, `${share} is below ${FAST_SHARE_MIN}`)
 }

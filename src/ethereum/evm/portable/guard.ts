@@ -123,36 +123,19 @@ export function* runPrepared(
   block: GuardedBlock,
   context: GuardContext,
 ): Steps<GuardOutcome> {
-  const attempt = attemptOf(prepared, block, context)
-  return judgeCall(attempt, yield* execute(attempt, context), context)
-}
-
-/** Returns the attempt that gives a call the gas that it requests, up to the cap. */
-export function attemptOf(
-  prepared: PreparedCall,
-  block: GuardedBlock,
-  limits: Pick<GuardContext, 'gasMax'>,
-): Attempt {
-  const cap = gasCapOf(block, limits)
+  const cap = gasCapOf(block, context)
   const { gas: given = cap } = prepared.request.call
-  return { prepared, block, gas: given < cap ? given : cap }
-}
+  const gas = given < cap ? given : cap
 
-/** Judges the run of {@link attemptOf}, as {@link judge} does. */
-export function judgeCall(
-  attempt: Attempt,
-  outcome: CallOutcome,
-  limits: Pick<GuardContext, 'gasMax'>,
-): GuardOutcome {
-  const { block, gas } = attempt
-  return judge(attempt, outcome, { paidGas: gas, isLimited: gas < gasCapOf(block, limits) })
+  const attempt = { prepared, block, gas }
+  return judge(attempt, yield* execute(attempt, context), { paidGas: gas, isLimited: gas < cap })
 }
 
 /** One run of a call, with this gas limit. */
 export type Attempt = Pick<GuardedRun, 'prepared' | 'block' | 'gas'>
 
 /** Returns the most gas that a call gets. */
-export function gasCapOf({ gasCap }: GuardedBlock, { gasMax }: Pick<GuardContext, 'gasMax'>): bigint {
+export function gasCapOf({ gasCap }: GuardedBlock, { gasMax }: GuardContext): bigint {
   return gasMax !== undefined && gasMax < gasCap ? gasMax : gasCap
 }
 
@@ -200,7 +183,7 @@ export function judge(
   const { usage, gasSpent, output } = outcome
   // `unconfirmed` lists the features in which the probe has not found the node to agree with Drover's EVM.
   const { unconfirmed } = block.profile
-  const { inputBytes } = prepared
+  const inputBytes = prepared.call.input?.length ?? 0
 
   const bytes = inputBytes + prepared.overridden.bytes + output.length
   if (gasSpent > SERVED_MAX.gas || bytes > SERVED_MAX.bytes) return REFUSALS.size

@@ -26,7 +26,6 @@ export interface PreparedCall {
   readonly request: PortableRequest
   /** The call without its fees and its nonce, and with its sender. */
   readonly call: CallInput & { readonly from: Uint8Array }
-  readonly inputBytes: number
   /** The most wei that the call would pay for one unit of gas. */
   readonly feeCap: bigint
   /**
@@ -100,7 +99,7 @@ export function prepareCall(
   if (to !== undefined) call.to = to
   if (input !== undefined) call.input = input
   if (accessList !== undefined) call.accessList = accessList
-  return { request, call, inputBytes: input?.length ?? 0, feeCap, fields, overridden }
+  return { request, call, feeCap, fields, overridden }
 }
 
 /** Returns whether an account has code, or the key that is missing. */

@@ -17,8 +17,7 @@ import {
   type RpcContext,
 } from '#replica/rpc/view/rpc-context.ts'
 import { chainBeforeReorg } from '#replica/rpc/view/side-chain.ts'
-import type { ExecutionDeps, RequestContext } from './batch.ts'
-import { type Calls, methodNameOf } from './body.ts'
+import type { Calls, ExecutionDeps, RequestContext } from './batch.ts'
 
 /** The length of a scan's turn on an RPC thread. */
 export const SCAN_TURN_MS = 4
@@ -154,7 +153,7 @@ export class BatchContext implements RpcContext {
 
     // Serve only `eth_` methods from a removed branch, because other namespaces read data that the view of
     // such a branch lacks.
-    const isEth = items.every((item) => item.kind === 'rejected' || methodNameOf(item).startsWith('eth_'))
+    const isEth = items.every((item) => item.kind === 'rejected' || item.call.method.startsWith('eth_'))
     const before =
       isEth && this.#hasGatewayHead && chainBeforeReorg(this.head.head, this.storeView, this.cache)
     if (before) this.storeView = before

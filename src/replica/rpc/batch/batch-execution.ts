@@ -3,9 +3,8 @@
  * docs/internals/promises.md).
  *
  * A call runs in one of three ways: to its end on this RPC thread, on this thread in time slices between
- * which it is *suspended*, or on a compute thread. Most EVM calls begin on the *fast path*, where native code
- * decodes and runs them, and a long one continues from there in time slices. A batch has at most one call in
- * time slices, and one on a compute thread. It keeps its results while it waits, so no call runs twice.
+ * which it is *suspended*, or on a compute thread. A batch has at most one call in time slices, and one on a
+ * compute thread. It keeps its results while it waits, so no call runs twice.
  *
  * The batch as a whole also yields to the event loop after a time slice of `SLICE_MS_MAX`. It is then a
  * *long* batch, and needs one of the thread's few permits to continue. It reads through a *view*, a read
@@ -46,16 +45,14 @@ import type { HeavyCall, OffloadOutcome } from '#replica/rpc/compute/compute-mes
 import { JOB_BYTES_MIN } from '#replica/rpc/compute/compute-queue.ts'
 import { SlicedCall, type SlicedOutcome } from '#replica/rpc/compute/sliced-calls.ts'
 import { streamPages } from '#replica/rpc/compute/streamed-pages.ts'
-import { scanAgain } from '#replica/rpc/fast-calls/fast-calls.ts'
 import { CONTENDED_BATCH_CALLS_MAX, DISCARDED_MS_PER_UNIT, replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { mayUseTraceCache, tracedBlocksOf } from '#replica/rpc/methods/traced-blocks.ts'
 import type { Cursor } from '#replica/rpc/view/result-page.ts'
 import { BlockNotYetServed, HeadUnavailable, OffloadRequired } from '#replica/rpc/view/rpc-context.ts'
-import type { BatchOutcome, ExecutionDeps, RequestContext } from './batch.ts'
+import type { BatchOutcome, Calls, ExecutionDeps, RequestContext } from './batch.ts'
 import { type BatchContext, OFFLOAD } from './batch-context.ts'
 import { BatchPermits } from './batch-permits.ts'
 import { BatchResponses } from './batch-responses.ts'
-import { type CallItem, type Calls, methodNameOf } from './body.ts'
 
 /** A batch yields to the event loop after this time slice. */
 const SLICE_MS_MAX = 20
@@ -110,7 +107,7 @@ type RunMode = 'here' | 'slices' | 'compute'
 /** A call that has started on this thread, with the index of its response. */
 interface Started {
   readonly at: number
-  readonly item: CallItem
+  readonly call: Call
   readonly startMs: number
 }
 
@@ -236,12 +233,13 @@ export class BatchExecution {
         continue
       }
 
-      const mode = this.#runModeOf(item)
+      const { call } = item
+      const mode = this.#runModeOf(call)
       if (mode === 'slices' && this.#suspended !== undefined) return this.#waitForSuspended(at)
 
       const trials = this.#repeated?.trials ?? new Trials(context.callerKey)
       const startMs = this.#repeated?.startMs ?? context.startMs
-      const outcome = this.#run(item, mode, trials)
+      const outcome = this.#run(call, mode, trials)
       context.tick()
       this.#repeated = outcome === trials ? { trials, startMs } : undefined
 
@@ -249,12 +247,12 @@ export class BatchExecution {
       if (outcome instanceof Trials)
         return this.#waitForDisk(trials, this.#lookAhead(at + 1)).then(() => this.#resume(at))
       if (outcome instanceof SlicedCall) {
-        this.#suspended = { at, item, startMs, sliced: outcome }
+        this.#suspended = { at, call, startMs, sliced: outcome }
         this.#responses.reserve(at, PENDING)
         continue
       }
 
-      const ended = this.#handleLocalOutcome({ at, item, startMs }, outcome)
+      const ended = this.#handleLocalOutcome({ at, call, startMs }, outcome)
       if (ended !== undefined) return ended
     }
 
@@ -286,26 +284,22 @@ export class BatchExecution {
   }
 
   /** Decides where a call starts. */
-  #runModeOf(item: CallItem): RunMode {
+  #runModeOf(call: Call): RunMode {
     const { offload, methods, sliced, pausedScans } = this.#deps
     const { callerKey } = this.#request
-    const name = methodNameOf(item)
-    const method = methods.get(name)
+    const method = methods.get(call.method)
 
     if (method !== undefined && isResumable(method.handler)) {
-      // A *scanned* call is an `eth_call` that native code has found in the body, and that need not be
-      // parsed. An idle thread runs every such call itself, so skip `shouldOffload`, which would have to
-      // parse it.
-      if (offload === undefined || (item.scanned !== undefined && sliced.isIdle())) return 'slices'
+      if (offload === undefined) return 'slices'
 
       // Consider an idle compute thread only for the first offloaded call, because a batch uses one at a
       // time.
       const mayUseIdleThread = this.#toOffload.length === 0
-      return sliced.shouldOffload(item.call, { callerKey, mayUseIdleThread }) ? 'compute' : 'slices'
+      return sliced.shouldOffload(call, { callerKey, mayUseIdleThread }) ? 'compute' : 'slices'
     }
 
     // Start a log search on a compute thread if this thread could not hold its partial result when it pauses.
-    const cannotPause = name === 'eth_getLogs' && !pausedScans.isAvailable(callerKey, JOB_BYTES_MIN)
+    const cannotPause = call.method === 'eth_getLogs' && !pausedScans.isAvailable(callerKey, JOB_BYTES_MIN)
     const isHeavy = method?.costClass === 'compute' || cannotPause
     return offload !== undefined && isHeavy ? 'compute' : 'here'
   }
@@ -317,14 +311,14 @@ export class BatchExecution {
    * Returns the call's `Trials` if it has missed a page, a `SlicedCall` if it is suspended, and otherwise an
    * outcome for `#handleLocalOutcome`.
    */
-  #run(item: CallItem, mode: RunMode, callTrials: Trials, isLookAhead = false): SlicedOutcome | SlicedCall {
+  #run(call: Call, mode: RunMode, callTrials: Trials): SlicedOutcome | SlicedCall {
     const context = this.#context
-    const { methods, log, offload, metrics, revisionOf } = this.#deps
+    const { methods, log, offload, metrics, revisionOf, sliced } = this.#deps
     const { untilMs = Number.POSITIVE_INFINITY } = this.#request
 
-    if (mode === 'compute' && !mayUseTraceCache(item.call, context)) return OFFLOAD
-    if (this.#responses.isFull) return this.#responses.skip(item.call)
-    if (context.startMs >= untilMs) return failure(item.call, TIMED_OUT)
+    if (mode === 'compute' && !mayUseTraceCache(call, context)) return OFFLOAD
+    if (this.#responses.isFull) return this.#responses.skip(call)
+    if (context.startMs >= untilMs) return failure(call, TIMED_OUT)
 
     // Once further trials would cost more time than they save, let the call's reads block. Move it to a
     // compute thread for that, unless a reorg has removed the head, which compute threads then cannot serve.
@@ -333,44 +327,15 @@ export class BatchExecution {
     if (isExhausted && offload !== undefined && !context.storeView.isSideChain) return OFFLOAD
     const trials = isExhausted ? undefined : callTrials
 
-    if (mode === 'slices') return this.#startInSlices(item, trials, isLookAhead)
+    if (mode === 'slices') return sliced.start(call, context, this.#request, trials)
     if (mode === 'compute')
       return runTrial(trials, context, () => {
-        const traces = tracedBlocksOf(item.call, context, revisionOf(context.storeView))
+        const traces = tracedBlocksOf(call, context, revisionOf(context.storeView))
         return traces ? Object.assign(new OffloadRequired(), { traces }) : OFFLOAD
       })
 
     context.startTurn()
-    return runTrial(trials, context, () => runCall(item.call, context, methods, log))
-  }
-
-  /** Runs a resumable call's first slice, on the fast path if the call is eligible for it. */
-  #startInSlices(
-    item: CallItem,
-    trials: Trials | undefined,
-    isLookAhead: boolean,
-  ): SlicedOutcome | SlicedCall {
-    const context = this.#context
-    const request = this.#request
-    const { fast, sliced } = this.#deps
-
-    // Use the fast path only if there is capacity to suspend the call, because that path has no timeout of
-    // its own.
-    const sliceMs = sliced.firstSliceMs(request.callerKey)
-    const canSuspend = sliceMs !== Infinity
-    const scanned = canSuspend ? (item.scanned ?? scanAgain(item.call)) : undefined
-
-    // The fast path returns undefined if it does not apply, a handler if the call must continue in time
-    // slices, and otherwise the call's outcome, which is `trials` if it has missed a page.
-    const begun = scanned && fast?.start(scanned, context, { trials, sliceMs, isLookAhead })
-    if (begun === undefined || typeof begun === 'function')
-      return sliced.start(item.call, context, { request, trials, handler: begun })
-
-    // Record that the call has ended in its first slice, so that similar calls stay on this thread. Skip this
-    // if the call would have to be parsed for it: only a busy thread consults these records, and a busy
-    // thread parses every call anyway.
-    if (!item.isUnparsed && begun !== trials) sliced.record(shapeOf(item.call, request.callerKey), 1)
-    return begun
+    return runTrial(trials, context, () => runCall(call, context, methods, log))
   }
 
   /**
@@ -379,36 +344,35 @@ export class BatchExecution {
    * because its head is gone or because it must wait for a block.
    */
   #handleLocalOutcome(
-    { at, item, startMs }: Started,
+    { at, call, startMs }: Started,
     outcome: Exclude<SlicedOutcome, Trials>,
   ): BatchOutcome | undefined {
     if (outcome instanceof HeadUnavailable) return NOT_HELD
     if (outcome instanceof OffloadRequired)
-      return this.#markForOffload(at, { ...item.call, traces: outcome.traces })
+      return this.#markForOffload(at, { ...call, traces: outcome.traces })
     if (outcome instanceof BlockNotYetServed) {
       if (this.#mayWait) return { kind: 'tooLow', number: outcome.number }
-      return this.#responses.set(at, retryLater(item.call, notYetServed(outcome.number)).item)
+      return this.#responses.set(at, retryLater(call, notYetServed(outcome.number)).item)
     }
 
     // A search over many blocks, such as `eth_getLogs`, has used up its time on this thread. It continues on
     // a compute thread.
     if (outcome.progress !== undefined) {
       this.#permits.holdPausedScan(Math.max(JOB_BYTES_MIN, outcome.progressBytes ?? 0))
-      return this.#markForOffload(at, { ...item.call, resumed: outcome.progress })
+      return this.#markForOffload(at, { ...call, resumed: outcome.progress })
     }
 
     // If the call has missed state, a compute thread may still fetch that state, or find the call's other missing keys.
     if (outcome.item.kind === 'forward') {
-      const { call } = item
       if (this.#waitsForState(call, outcome.item))
         return this.#markForOffload(at, call, this.#mayHandOver(call) ? outcome.item : undefined)
       if (this.#maySearchKeys(call, outcome.item))
         return this.#markForOffload(at, { ...call, hasMissed: true }, outcome.item)
     }
 
-    this.#deps.metrics.count(methodNameOf(item), (this.#context.startMs - startMs) / 1_000, outcome.errorCode)
+    this.#deps.metrics.count(call.method, (this.#context.startMs - startMs) / 1_000, outcome.errorCode)
     if (outcome.free !== undefined) this.#responses.borrow(outcome.free)
-    return this.#setResponse(at, item, outcome.item)
+    return this.#setResponse(at, call, outcome.item)
   }
 
   /**
@@ -417,7 +381,7 @@ export class BatchExecution {
    */
   #setResponse(
     at: number,
-    of: Pick<CallItem, 'call'>,
+    call: Call,
     item: ResponseItem,
     { refusal, hasFetched }: Computed = {},
   ): undefined {
@@ -431,7 +395,7 @@ export class BatchExecution {
     // Mark the response as having used a node if there is no complete replica to fetch from, because the
     // missed keys may then be fetched from a node in the background.
     const usesNode = isMissing && !sharedStatus.hasStatePeer()
-    return this.#responses.setWithinLimit(at, usesNode ? { ...item, usedClient: true } : item, of, refusal)
+    return this.#responses.setWithinLimit(at, usesNode ? { ...item, usedClient: true } : item, call, refusal)
   }
 
   /** Yields to the event loop. After its first time slice, a batch releases its view and needs a permit. */
@@ -492,7 +456,7 @@ export class BatchExecution {
       if (item.kind === 'rejected' || tries[i] === LOOK_AHEAD.triesMax) continue
 
       ahead.misses = 0
-      const outcome = this.#run(item, this.#runModeOf(item), ahead, true)
+      const outcome = this.#run(item.call, this.#runModeOf(item.call), ahead)
       if (outcome instanceof SlicedCall) this.#deps.sliced.cancel(outcome)
       else if ('free' in outcome) outcome.free()
 
@@ -557,7 +521,7 @@ export class BatchExecution {
       await this.#waitForDisk(outcome)
       context.tick()
       if (!context.rebind(this.#body)) return NOT_HELD
-      outcome = this.#run(started.item, this.#runModeOf(started.item), outcome)
+      outcome = this.#run(started.call, this.#runModeOf(started.call), outcome)
       context.unbind()
     }
 
@@ -630,7 +594,7 @@ export class BatchExecution {
   #handOverAll(): void {
     for (const entry of this.#toOffload.splice(0)) {
       if (entry.handOver === undefined) this.#toOffload.push(entry)
-      else this.#setResponse(entry.at, entry, entry.handOver)
+      else this.#setResponse(entry.at, entry.call, entry.handOver)
     }
   }
 
@@ -671,7 +635,7 @@ export class BatchExecution {
     const startMs = clock.nowMs()
     const isKeySearch = call.hasMissed === true
     const fetchingMs = Math.min(this.#fetchingMsLeft(startMs), isKeySearch ? SEARCH_WAIT_MS_MAX : Infinity)
-    if (handOver !== undefined && fetchingMs === 0) return this.#setResponse(at, entry, handOver)
+    if (handOver !== undefined && fetchingMs === 0) return this.#setResponse(at, call, handOver)
     if (startMs >= untilMs) return undefined // the call keeps its timeout error
 
     // Check the size and the memory before each call, because batches are interleaved on the compute workers,
@@ -709,7 +673,7 @@ export class BatchExecution {
       return this.#handleComputeOutcome(entry, outcome, startMs)
 
     this.#handedOver++
-    return this.#setResponse(at, entry, handOver)
+    return this.#setResponse(at, call, handOver)
   }
 
   /**
@@ -738,7 +702,7 @@ export class BatchExecution {
 
     const { item } = outcome
     const isTooLarge = item.kind === 'responded' && errorCodeIn(item.json) === CODE.tooLarge
-    this.#setResponse(at, entry, item, {
+    this.#setResponse(at, call, item, {
       refusal: isTooLarge && STREAMED.test(call.method) ? item.json : undefined,
       hasFetched: outcome.fetches !== undefined,
     })

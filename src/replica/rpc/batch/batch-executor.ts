@@ -13,11 +13,9 @@ import { createMethods } from '#replica/rpc/methods/methods.ts'
 import { createRevisionReader, withInvalidation } from '#replica/rpc/view/revision.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { createSharedViews } from '#replica/rpc/view/shared-view.ts'
-import type { BatchDeps, BatchOutcome, ExecutionDeps, RequestContext } from './batch.ts'
+import type { BatchDeps, BatchOutcome, Calls, ExecutionDeps, RequestContext } from './batch.ts'
 import { BatchContext } from './batch-context.ts'
 import { BatchExecution, type Execution } from './batch-execution.ts'
-import { type Calls, methodNameOf } from './body.ts'
-import { FastCalls } from '#replica/rpc/fast-calls/fast-calls.ts'
 import { type CurrentSettings, currentSettings } from '#replica/rpc/view/current-settings.ts'
 import { withScanResumption } from '#replica/rpc/compute/offload.ts'
 import { SlicedCalls } from '#replica/rpc/compute/sliced-calls.ts'
@@ -63,7 +61,6 @@ export function createBatchExecutor(options: CallOptions, deps: BatchDeps): Batc
     methods,
     revisionOf,
     sliced: new SlicedCalls({ ...deps, views, methods, revisionOf }),
-    fast: deps.methods === undefined ? new FastCalls({ ...deps, methods, revisionOf }) : undefined,
     pausedScans: new Semaphore(replicaRpcLimits.pausedScanBytesMax.value, { fairShare: true }),
     metrics: declareCallMetrics(deps.meter),
     cacheAt: withInvalidation(createResultCache(options.cacheBytes, deps.meter), revisionOf),
@@ -82,7 +79,7 @@ export function createBatchExecutor(options: CallOptions, deps: BatchDeps): Batc
       // succeeded.
       const { evidence, served } = deps
       const hasPortableCall =
-        evidence?.isInUse && items.some((item) => item.kind === 'call' && PORTABLE.has(methodNameOf(item)))
+        evidence?.isInUse && items.some((item) => item.kind === 'call' && PORTABLE.has(item.call.method))
       if (!hasPortableCall) return undefined
 
       const storeView = views.acquire()

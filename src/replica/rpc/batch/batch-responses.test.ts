@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import type { Call } from '#ethereum/rpc/server/envelope.ts'
 import { BatchResponses } from './batch-responses.ts'
-import type { CallItem } from './body.ts'
 
-const call = { idText: '1', notification: false } as CallItem['call']
+const call = { idText: '1', notification: false } as Call
 const TEN_MB = { kind: 'encoded', parts: [new Uint8Array(10_000_001)] } as const
 
 for (const [bytesMax, receiver, served, rest] of [
@@ -14,7 +14,7 @@ for (const [bytesMax, receiver, served, rest] of [
   test(`with a limit of ${bytesMax} bytes, a ${receiver} gets ${served} responses of 10 MB, and then ${rest}`, () => {
     const responses = new BatchResponses(true, bytesMax, receiver)
     let count = 0
-    while (!responses.isFull) responses.setWithinLimit(count++, TEN_MB, { call })
+    while (!responses.isFull) responses.setWithinLimit(count++, TEN_MB, call)
 
     const { items } = responses.toResponse({ number: 1, hash: '0x' as never }, 1)
     assert.deepEqual(items, Array(served).fill(TEN_MB))

@@ -1,11 +1,11 @@
 /** Collects the responses of one batch, within the limit on what a batch may buffer. */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { Call } from '#ethereum/rpc/server/envelope.ts'
 import { CODE, errorText, type RpcError } from '#ethereum/rpc/server/errors.ts'
 import type { ResponseItem, RpcResponse } from '#ethereum/rpc/server/response.ts'
 import { BATCH_RESPONSE_BYTES_MAX } from '#ethereum/rpc/server/settings.ts'
 import { failure } from '#replica/rpc/call/run-call.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import type { CallItem } from './body.ts'
 
 /**
  * The most that a batch response may hold in all. As in geth, the response that exceeds
@@ -42,7 +42,7 @@ export class BatchResponses {
   }
 
   /** Returns the response to a call of a full batch. If only the link is full, the gateway sends that call again. */
-  skip(call: CallItem['call']): ReturnType<typeof failure> {
+  skip(call: Call): ReturnType<typeof failure> {
     if (this.length > this.#bytesMax || call.notification) return failure(call, TOO_LARGE)
 
     const otherwise = errorText(call.idText, TOO_LARGE)
@@ -70,14 +70,14 @@ export class BatchResponses {
    *
    * @param refusal the call's error, if its result is too large for a batch but could be streamed alone
    */
-  setWithinLimit(at: number, item: ResponseItem, of: Pick<CallItem, 'call'>, refusal?: string): undefined {
+  setWithinLimit(at: number, item: ResponseItem, call: Call, refusal?: string): undefined {
     const wasFull = this.length > this.#bufferedBytesMax
     this.set(at, item)
 
     const fits = this.length <= this.#bufferedBytesMax && refusal === undefined
     if (!this.#isBatch || wasFull || fits) return
 
-    const otherwise = refusal ?? errorText(of.call.idText, TOO_LARGE)
+    const otherwise = refusal ?? errorText(call.idText, TOO_LARGE)
     this.#items[at] = { kind: 'forward', reason: 'batch_size', blocks: [], otherwise }
     this.length = Math.max(this.length, this.#bufferedBytesMax + 1) // as in geth, the remaining calls fail
   }

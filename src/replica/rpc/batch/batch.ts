@@ -12,6 +12,7 @@ import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { Meter } from '#base/io/meter.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import type { Body } from '#ethereum/rpc/server/envelope.ts'
 import type { RpcResponse } from '#ethereum/rpc/server/response.ts'
 import type { StoreView } from '#store/store-view.ts'
 import type { Store } from '#store/store.ts'
@@ -20,12 +21,14 @@ import type { CallMetrics } from '#replica/rpc/call/call-metrics.ts'
 import type { Methods } from '#replica/rpc/call/handler.ts'
 import type { Offload } from '#replica/rpc/compute/offload.ts'
 import type { SlicedCalls, SlicedCallsDeps } from '#replica/rpc/compute/sliced-calls.ts'
-import type { FastCalls } from '#replica/rpc/fast-calls/fast-calls.ts'
 import type { CurrentSettings } from '#replica/rpc/view/current-settings.ts'
 import type { ResultCache } from '#replica/rpc/view/result-cache.ts'
 import type { RevisionOf } from '#replica/rpc/view/revision.ts'
 import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
 import type { SharedViews } from '#replica/rpc/view/shared-view.ts'
+
+/** A request body: a batch or a single call, with invalid calls already rejected. */
+export type Calls = Extract<Body, { kind: 'calls' }>
 
 export interface BatchDeps extends Pick<SlicedCallsDeps, 'nextTurn' | 'sliceMs'> {
   readonly store: Store
@@ -98,8 +101,6 @@ export interface ExecutionDeps extends BatchDeps {
   readonly currentSettings: CurrentSettings
   readonly options: RpcContext['options']
   readonly sliced: SlicedCalls
-  /** The native fast path of `eth_call`. Undefined if `methods` replaces that method's handler. */
-  readonly fast: FastCalls | undefined
   /**
    * Limits the bytes of the partial results of searches, such as `eth_getLogs`, that have paused on this
    * thread, and continue on a compute thread.

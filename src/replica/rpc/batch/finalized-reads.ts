@@ -11,7 +11,7 @@ import { isExplicit, type NamedHash, needOf } from '#ethereum/rpc/methods/need.t
 import { methodOf } from '#ethereum/rpc/methods/method-table.ts'
 import type { StoreView } from '#store/store-view.ts'
 import { toClientParams } from '#ethereum/rpc/dialect/client-params.ts'
-import type { Calls } from './body.ts'
+import type { Calls } from './batch.ts'
 
 /**
  * Returns the finalized head at which to serve the batch, or undefined if the replica must be ready first.

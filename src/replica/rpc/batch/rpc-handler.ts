@@ -22,11 +22,10 @@ import { type RpcError, TIMED_OUT } from '#ethereum/rpc/server/errors.ts'
 import { Backoff } from '#base/lib/backoff.ts'
 import { BUSY_BACKOFF } from '#cluster/link/limits.ts'
 import type { RpcSettings } from '#ethereum/rpc/server/settings.ts'
-import type { Call } from '#ethereum/rpc/server/envelope.ts'
+import { type Call, readBody } from '#ethereum/rpc/server/envelope.ts'
 import type { CallOptions } from '#replica/rpc/call/run-call.ts'
-import type { BatchDeps, BatchOutcome, RequestContext } from './batch.ts'
+import type { BatchDeps, BatchOutcome, Calls, RequestContext } from './batch.ts'
 import { notYetServed } from './batch-execution.ts'
-import { type Calls, detach, methodNameOf, readCalls } from './body.ts'
 import { type BatchExecutor, createBatchExecutor } from './batch-executor.ts'
 import { finalizedHeadFor } from './finalized-reads.ts'
 
@@ -100,12 +99,10 @@ export function createRpcHandler(options: RpcHandlerOptions, deps: RpcHandlerDep
     handle(bytes, request) {
       // Apply the limit on a batch's length only to direct callers. A gateway has already applied it to its
       // own callers, and the batches that the gateway builds for itself may be longer.
-      const body = readCalls(bytes, request.head === undefined ? settings().batchRequestLimit : 0)
+      const body = readBody(bytes, request.head === undefined ? settings().batchRequestLimit : 0)
       if (body.kind === 'rejected') return { batch: false, items: [{ kind: 'responded', json: body.json }] }
 
-      const result = serve(body, request)
-      if (result instanceof Promise) detach(body)
-      return result
+      return serve(body, request)
     },
   }
 }
@@ -259,7 +256,7 @@ const REORG: Retry = { cause: 'left', error: retryError('reorg') }
 const SUSPECT_STATE: Retry = { cause: 'left', error: retryError('suspect_state') }
 
 function readsState({ items }: Calls): boolean {
-  return items.some((item) => item.kind === 'call' && covers(partReadBy(methodNameOf(item)), 'state'))
+  return items.some((item) => item.kind === 'call' && covers(partReadBy(item.call.method), 'state'))
 }
 
 function catchingUp(sharedStatus: SharedStatus): Retry {

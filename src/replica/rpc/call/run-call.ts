@@ -139,7 +139,7 @@ export function runCall(call: Call, context: RpcContext, methods: Methods, log: 
 export function* runCallInSteps(
   call: Call,
   context: RpcContext,
-  methods: Pick<Methods, 'get'>,
+  methods: Methods,
   log: Logger,
 ): Steps<CallAttempt> {
   const handler = methods.get(call.method)?.handler
@@ -376,11 +376,8 @@ function* invokeHandler(handler: Handler, call: Call, context: RpcContext): Step
   }
 }
 
-/** The fields of a call that are needed to build its response. */
-type Addressee = Pick<Call, 'idText' | 'notification'>
-
 /** Builds the response with a result. */
-export function success({ idText, notification }: Addressee, result: Json | EncodedResult): CallResponse {
+export function success({ idText, notification }: Call, result: Json | EncodedResult): CallResponse {
   if (!(result instanceof EncodedResult))
     return { item: notification ? SILENT : { kind: 'responded', json: resultText(idText, jsonText(result)) } }
 
@@ -395,7 +392,7 @@ export function success({ idText, notification }: Addressee, result: Json | Enco
 }
 
 /** Builds the response of a portable call, which is marked as such. */
-export function portable(call: Addressee, { outcome }: PortableResult): CallResponse {
+function portable(call: Call, { outcome }: PortableResult): CallResponse {
   const response = 'error' in outcome ? failure(call, outcome.error) : success(call, outcome.result)
   if (!call.notification) Object.assign(response.item, { isPortable: true })
   return response
@@ -421,7 +418,7 @@ function jsonText(result: Json): string {
 }
 
 /** Builds the response with an error. */
-export function failure(call: Addressee, error: RpcError): CallResponse {
+export function failure(call: Call, error: RpcError): CallResponse {
   const item: ResponseItem = call.notification
     ? SILENT
     : { kind: 'responded', json: errorText(call.idText, error) }

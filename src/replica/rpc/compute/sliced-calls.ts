@@ -25,7 +25,7 @@ import type { Trials } from '#base/io/storage/page-cache.ts'
 import type { Call } from '#ethereum/rpc/server/envelope.ts'
 import { TIMED_OUT } from '#ethereum/rpc/server/errors.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
-import type { Handler, Methods } from '#replica/rpc/call/handler.ts'
+import type { Methods } from '#replica/rpc/call/handler.ts'
 import { type CallAttempt, failure, internalFailure, runCallInSteps } from '#replica/rpc/call/run-call.ts'
 import { replicaRpcLimits, SLICE_MS } from '#replica/rpc/limits.ts'
 import type { RevisionOf } from '#replica/rpc/view/revision.ts'
@@ -130,23 +130,6 @@ export class SlicedCalls {
   }
 
   /**
-   * Returns true if this thread is idle enough to run a new call itself, however long similar calls have
-   * been.
-   */
-  isIdle(): boolean {
-    // The thread does not count as idle while the compute pool keeps the cores busy, because a long call here
-    // would then only delay the light ones.
-    const { sharedStatus } = this.#deps
-    const isPoolBusy = sharedStatus.computeThreads() > 1 && !sharedStatus.hasIdleComputeThread()
-    return this.#suspended.size === 0 && !isPoolBusy
-  }
-
-  /** Returns how long a new call runs before it is suspended, or Infinity if the memory limit allows no suspension. */
-  firstSliceMs(callerKey: CallerKey): number {
-    return this.#memory.isAvailable(callerKey, CHARGED_BYTES_MIN) ? this.#sliceMs() : Infinity
-  }
-
-  /**
    * Decides whether a call that has not started should run on a compute thread.
    *
    * @param mayUseIdleThread false if another call of the same batch is already to be offloaded, because a
@@ -158,7 +141,7 @@ export class SlicedCalls {
   ): boolean {
     const { sharedStatus } = this.#deps
     if (isSlowToStart(call)) return true
-    if (this.isIdle()) return false
+    if (this.#isIdle()) return false
 
     const shape = shapeOf(call, callerKey)
     const length = this.#history.lengthOf(shape)
@@ -191,15 +174,16 @@ export class SlicedCalls {
   start(
     call: Call,
     batch: RpcContext,
-    { request, trials, handler }: Pick<Start, 'request' | 'trials' | 'handler'>,
+    request: Requester,
+    trials: Trials | undefined,
   ): SlicedOutcome | SlicedCall {
     const { storeView, head } = batch
     const view = this.#spareView?.isSameAs(storeView, head.head)
       ? this.#spareView
       : openRenewingView(head.head, this.#renewal, storeView)
 
-    const sliced = new SlicedCall({ call, batch, request, view, trials, handler }, this.#deps)
-    const outcome = this.#runSlice(sliced, this.firstSliceMs(request.callerKey))
+    const sliced = new SlicedCall({ call, batch, request, view, trials }, this.#deps)
+    const outcome = this.#runSlice(sliced, this.#firstSliceMs(request.callerKey))
     this.#spareView = outcome && view
     return outcome ?? sliced
   }
@@ -207,6 +191,23 @@ export class SlicedCalls {
   /** Abandons a call if it is still suspended. Its outcome is then a timeout. */
   cancel(sliced: SlicedCall): void {
     if (this.#remove(sliced)) sliced.abandon()
+  }
+
+  /**
+   * Returns true if this thread is idle enough to run a new call itself, however long similar calls have
+   * been.
+   */
+  #isIdle(): boolean {
+    // The thread does not count as idle while the compute pool keeps the cores busy, because a long call here
+    // would then only delay the light ones.
+    const { sharedStatus } = this.#deps
+    const isPoolBusy = sharedStatus.computeThreads() > 1 && !sharedStatus.hasIdleComputeThread()
+    return this.#suspended.size === 0 && !isPoolBusy
+  }
+
+  /** Returns how long a new call runs before it is suspended, or Infinity if the memory limit allows no suspension. */
+  #firstSliceMs(callerKey: CallerKey): number {
+    return this.#memory.isAvailable(callerKey, CHARGED_BYTES_MIN) ? this.#sliceMs() : Infinity
   }
 
   #sliceMs(): number {
@@ -325,8 +326,6 @@ interface Start {
   readonly view: RenewingView
   /** The trials that the run belongs to (call/trial.ts). If undefined, the call's reads wait for the disk. */
   readonly trials: Trials | undefined
-  /** Replaces the method's handler, to continue an `eth_call` whose first slice has run in native code. */
-  readonly handler?: Handler | undefined
 }
 
 /** One resumable call. Its timeout counts only the time that it runs, including its earlier trials. */
@@ -350,10 +349,7 @@ export class SlicedCall {
   #waitedMs = 0
   #sliceEndsMs = 0
 
-  constructor(
-    { call, batch, request, view, trials, handler }: Start,
-    { clock, methods, log }: SlicedCallsDeps,
-  ) {
+  constructor({ call, batch, request, view, trials }: Start, { clock, methods, log }: SlicedCallsDeps) {
     this.call = call
     this.callerKey = request.callerKey
     this.shape = shapeOf(call, request.callerKey)
@@ -408,12 +404,7 @@ export class SlicedCall {
       offloadNow,
     }
 
-    this.#steps = runCallInSteps(
-      call,
-      context,
-      handler ? { get: () => ({ handler, costClass: 'compute' }) } : methods,
-      log,
-    )
+    this.#steps = runCallInSteps(call, context, methods, log)
   }
 
   /** Returns the promise for the outcome of a call that was suspended, with its resolvers. */

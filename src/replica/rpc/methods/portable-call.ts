@@ -19,7 +19,6 @@ import { estimateGuarded } from '#ethereum/evm/portable/estimate.ts'
 import {
   type GuardContext,
   type GuardedRun,
-  type GuardOutcome,
   type Refusal,
   REFUSALS,
   runGuarded,
@@ -68,7 +67,7 @@ export interface PortableBlock {
 /**
  * The block, the limits and the known profiles and facts (`evidence`) that all steps of one request share.
  */
-export interface Setting {
+interface Setting {
   readonly block: GuardedBlock
   readonly limits: GuardContext
   readonly evidence: Evidence
@@ -86,16 +85,7 @@ export function* portableCall(
   context: RpcContext,
 ): Steps<PortableResult> {
   const setting = settingFor(at, context)
-  return yield* conclude(yield* runGuarded(request, setting.block, setting.limits), setting)
-}
-
-/**
- * Finishes an `eth_call` that has run under the guard.
- *
- * @throws ForwardRequired with the reason why the call is not portable
- */
-export function* conclude(outcome: GuardOutcome, setting: Setting): Steps<PortableResult> {
-  const run = accept(outcome, setting)
+  const run = accept(yield* runGuarded(request, setting.block, setting.limits), setting)
 
   // Test the conditions first, so that most calls, which need no fact and are not sampled, create neither
   // generator.
@@ -106,14 +96,6 @@ export function* conclude(outcome: GuardOutcome, setting: Setting): Steps<Portab
 
   const { kind, output } = run.outcome
   return new PortableResult(kind === 'returned' ? { result: toHex(output) } : { error: revertError(output) })
-}
-
-/** Returns true if {@link conclude} would serve a run as it is, without a check or a sample. */
-export function isConclusive(run: GuardedRun, setting: Setting): boolean {
-  const { evidence, block } = setting
-  const isConfirmed = (key: string): boolean => evidence.stateOf(block.profile, key) === 'confirmed'
-  const hasOtherWork = evidence.refuted.size > 0 || evidence.hasRerun
-  return !hasOtherWork && factsOf(run).every(isConfirmed) && !wantsSample(setting)
 }
 
 /**
@@ -200,7 +182,7 @@ function* estimate(request: PortableRequest, setting: Setting): Steps<bigint | R
  *
  * @throws ForwardRequired if it has no profile, or if portable calls are off or not enabled for it
  */
-export function settingFor({ view, header, overrides }: PortableBlock, context: RpcContext): Setting {
+function settingFor({ view, header, overrides }: PortableBlock, context: RpcContext): Setting {
   const { evidence, settings, storeView, isSliceOver } = context
   if (evidence === undefined || evidence.isOff) throw withReason('no_rules', header)
   if (evidence.isUnlisted && !context.servesUnlisted) throw withReason('call_unlisted', header)

@@ -533,7 +533,7 @@ function viewOf(context: RpcContext, number: number): StateView {
 }
 
 /** Wraps the state after block `number` so that each key which it lacks is requested for later calls. */
-export function reportingMisses(view: StateView, context: RpcContext, number: number): StateView {
+function reportingMisses(view: StateView, context: RpcContext, number: number): StateView {
   const { storeView, missed, offloadNow } = context
   if (missed === undefined || !storeView.hasPartialState) return view
 
