@@ -3,7 +3,6 @@
 /** Simulations and tests with real I/O or much data, which are too slow for `npm test`. CI runs them in `e2e`. */
 export const SLOW_UNIT_FILES: readonly string[] = [
   'src/service/cluster-file/cluster-file.test.ts',
-  'src/service/gateway/ports.test.ts',
   'src/service/gossip/discovery.test.ts',
   'src/service/repair/repair.test.ts',
   'src/service/options/check-addresses.test.ts',

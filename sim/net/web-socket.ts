@@ -71,7 +71,6 @@ function hasTimedOut(error: unknown): boolean {
  */
 export function createWebSocketServer(): WebSocketServer {
   return {
-    batchWrites: (run) => run(),
     accept(head, onConnection) {
       if (!offersUpgrade(head, 'websocket')) return { status: 426, headers: {}, body: '' }
       return {

@@ -100,7 +100,6 @@ const preamble = {
   encode(destination: Destination): Uint8Array {
     const socket = new PassThrough()
     sendPreamble(socket as unknown as Socket, destination)
-    socket.emit('connect')
     return socket.read()
   },
   decode: (bytes: Uint8Array) =>

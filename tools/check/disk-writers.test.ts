@@ -34,10 +34,8 @@ const DIRECT = {
   ],
   'it only creates symbolic links': ['service/snapshot/base-volume.ts'],
   "it writes the files of the demo's own anvil": ['cli/dev/watchdog.ts'],
-  'they write to a socket, to stderr or to /proc': [
+  'they write to stderr or to /proc': [
     'service/runtime/lifecycle/process-title.ts',
-    'base/io/node/net/direct/direct-write.ts',
-    'base/io/node/net/preamble.ts',
     'base/telemetry/node/logger.ts',
   ],
   'they only read, sync or chmod what they open': [
@@ -70,7 +68,7 @@ test('every file that can write to a disk is classified', () => {
 test('docs/internals/files.md says how the files of every writer are checked, synced and rebuilt', () => {
   const page = readFileSync(join(SRC, '../docs/internals/files.md'), 'utf8')
   const listed = [...page.matchAll(/\(\.\.\/\.\.\/src\/(.*?)\)/g)].map(([, path = '']) => path)
-  const direct = Object.entries(DIRECT).flatMap(([why, paths]) => (/socket|only read/.test(why) ? [] : paths))
+  const direct = Object.entries(DIRECT).flatMap(([why, paths]) => (/stderr|only read/.test(why) ? [] : paths))
   const writes =
     /\b(replaceFile|writeCheckedFile|encodeChecked|enableCompileCache)\(|(disk|folder|createDisk\(.*\))\??\s*\.(replace|open)\(/
   const writers = sources.filter(({ path, text }) => direct.includes(path) || writes.test(text))

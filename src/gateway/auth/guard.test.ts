@@ -60,7 +60,6 @@ async function rig(
   )
   const socket = createTestSocket()
   const server: WebSocketServer = {
-    batchWrites: (run) => run(),
     accept(_, opened) {
       opened(socket)
       return { status: 101, headers: {}, body: '' }

@@ -2,7 +2,6 @@
 import { hostname } from 'node:os'
 import type { ControlSettings } from '#service/control/open.ts'
 import type { Runtime } from '#service/runtime/runtime.ts'
-import { loadAddon } from '#service/runtime/wasm.ts'
 import { withSockets } from '#ethereum/rpc/subscriptions/socket/sockets.ts'
 import { urlOf } from '#base/lib/url-format.ts'
 import { createWebSocketServer } from '#base/io/node/web-socket/server.ts'
@@ -40,7 +39,7 @@ export async function openPorts(
   const access = runtime.access ?? (await openAccess(values, gateway, runtime))
   const guard = createGuard(values, { access, gateway }, runtime)
   const { budget } = gateway.sockets
-  const sockets = createWebSocketServer({ messageBytesMax, sender: loadAddon(), budget })
+  const sockets = createWebSocketServer({ messageBytesMax, budget })
   const rpc = withSockets(gateway.handle, gateway.sockets, sockets, (...opened) => guard.socket(...opened))
 
   /** Returns the JSON-RPC handler, extended with `/status/cluster` and `/status/chain`. */

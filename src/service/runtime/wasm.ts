@@ -16,7 +16,6 @@ import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { ECRECOVER } from '#ethereum/revm/recover.ts'
 import { trimZeros } from '#base/lib/bytes.ts'
 import type { Allocator } from '#base/io/node/memory/allocator.ts'
-import type { BatchSender } from '#base/io/node/net/direct/short-writes.ts'
 import type { DescriptorDuplicator } from '#base/io/node/net/thread-channel.ts'
 import type { DescriptorTable } from '#base/io/node/process/descriptors.ts'
 import { loadNative, warnOfFallback } from '#base/io/node/process/native-modules.ts'
@@ -31,8 +30,7 @@ type Addon = NativeCode &
   JsonAddon &
   Allocator &
   DescriptorTable &
-  DescriptorDuplicator &
-  BatchSender
+  DescriptorDuplicator
 
 let loaded: Addon | undefined
 

@@ -14,7 +14,10 @@ export interface UpgradedSocket {
    *   disconnected.
    */
   readonly write: (parts: ByteParts) => boolean
-  /** Returns the bytes that were written but not yet accepted by the caller. */
+  /**
+   * Returns the bytes that were written but not yet accepted by the caller. Short writes normally wait for the end of the
+   * turn, so this performs them first.
+   */
   readonly unreadBytes: () => number
   /** Suspends `onBytes` until `resume`. A disconnect may go unnoticed while the socket is paused. */
   pause(): void

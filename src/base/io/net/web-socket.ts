@@ -40,11 +40,6 @@ export interface WebSocketServer {
     head: HttpHead,
     onConnection: (connection: ServedWebSocket) => void,
   ): HttpUpgrade | HttpResponse<BufferedBody>
-  /**
-   * Batches the writes that `run` makes, which is cheaper for messages to many connections. `run` may only
-   * call their `send`. Until `batchWrites` returns, `unreadBytes` may not include these messages.
-   */
-  readonly batchWrites: (run: () => void) => void
 }
 
 /** The server side of a caller's connection. */

@@ -3,7 +3,7 @@
  * and to gateways over the link.
  */
 import { type MessagePort, workerData } from 'node:worker_threads'
-import { installPrebuiltWasm, loadAddon } from '#service/runtime/wasm.ts'
+import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { type GenesisSettings, genesisSource } from '#service/runtime/genesis-file.ts'
 import { httpServerFor } from '#service/runtime/ports/http.ts'
 import { loggerFor, type LogSettings } from '#service/runtime/output/logging.ts'
@@ -192,7 +192,7 @@ async function listen(service: RpcService, scope: Scope): Promise<Close> {
   const { host, port, bodyBytesMax, messageBytesMax } = options
   const shared = data.sharesPort ? { shared: 'reusePort' as const } : {}
   const { budget } = service.sockets
-  const sockets = createWebSocketServer({ messageBytesMax, sender: loadAddon(), budget })
+  const sockets = createWebSocketServer({ messageBytesMax, budget })
   const listener = await httpServerFor(options).listen(
     {
       kind: 'replica',

@@ -6,7 +6,7 @@
 import { constants, createGzip, createZstdCompress } from 'node:zlib'
 import type { ByteStream } from '#base/lib/byte-stream.ts'
 import type { ByteParts } from '#base/lib/bytes.ts'
-import { coalesceParts } from '#base/io/node/net/direct/pieces.ts'
+import { coalesceParts } from '#base/io/node/net/pieces.ts'
 import type { ContentCoder } from '#base/io/net/content-coding.ts'
 
 /** Output bytes per chunk. Each chunk takes one iteration of the event loop. */

@@ -17,7 +17,7 @@ import {
   plain,
 } from '#base/io/net/http.ts'
 import { StreamPump } from '#base/io/net/stream-pump.ts'
-import { lengthOf } from '#base/io/node/net/direct/pieces.ts'
+import { lengthOf } from '#base/io/node/net/pieces.ts'
 import { Deadline } from './connection/deadline.ts'
 import type { ConnectionHost, HttpResult } from './connection/host.ts'
 import { Request, type RequestHead } from './request.ts'

@@ -13,6 +13,7 @@ import { BufferedBytes } from './connection/buffered-bytes.ts'
 import type { ConnectionHost } from './connection/host.ts'
 import { HttpConnection } from './connection/connection.ts'
 import { Connections } from './connection/connections.ts'
+import { Turn } from './connection/turn.ts'
 import { createParserServer } from './http1/parser.ts'
 import { type HttpLimits, limitValues } from './limits.ts'
 import { SilentCallers } from './silent-callers.ts'
@@ -26,8 +27,8 @@ const SWEEP_MS = 500
  * share (`droppedBytesMax`). The budget is refilled over this many sweeps: 60 × 500 ms = 30 s.
  */
 const REFILL_SWEEPS = 60
-/** A socket with more unsent bytes than this gets no further response. */
-const UNSENT_BYTES_MAX = 16_384
+/** The bytes that a paused socket buffers before it stops reading. */
+const BUFFERED_BYTES_MAX = 16_384
 /**
  * The protocols offered in the TLS handshake (ALPN). Whichever the caller picks, its first bytes select the
  * protocol.
@@ -55,7 +56,12 @@ export function createHttpServer(limits: Partial<HttpLimits> = {}, source?: Conn
       // Accept connections, and track each one until it closes. `newConnections` has those that have not sent
       // a request yet, and `blockList` throttles the callers that open many of them.
       const blockList = new SilentCallers(connections, newConnections, all)
-      const socketOptions = { noDelay: true, allowHalfOpen: true, highWaterMark: UNSENT_BYTES_MAX, blockList }
+      const socketOptions = {
+        noDelay: true,
+        allowHalfOpen: true,
+        highWaterMark: BUFFERED_BYTES_MAX,
+        blockList,
+      }
       let context = certificate && contextOf(certificate)
       let open = 0
       const emptied = Promise.withResolvers<void>()
@@ -173,6 +179,7 @@ function createHost(
     limits: { ...limits, bodyBytesMax },
     identityHeaders: identityHeaders({ kind, link }),
     parserServer: createParserServer(limits),
+    turn: new Turn(),
     nowMs: performance.now(),
     draining: false,
     endsIdle: false,
@@ -195,7 +202,12 @@ function createHost(
  * handshake, so it counts towards its caller's connections, and has the same timeout as a request's headers.
  */
 function wrapInTls(socket: Socket, secureContext: SecureContext): TLSSocket {
-  const options = { isServer: true, secureContext, highWaterMark: UNSENT_BYTES_MAX, ALPNProtocols: PROTOCOLS }
+  const options = {
+    isServer: true,
+    secureContext,
+    highWaterMark: BUFFERED_BYTES_MAX,
+    ALPNProtocols: PROTOCOLS,
+  }
   return new TLSSocket(socket, options)
 }
 

@@ -6,7 +6,6 @@
 import type { Socket } from 'node:net'
 import { Fault } from '#base/lib/fault.ts'
 import { MESSAGE_BYTES_MAX } from '#base/io/net/transport.ts'
-import { DirectWriter } from '#base/io/node/net/direct/direct-write.ts'
 import { LENGTH_BYTES } from './message-stream.ts'
 
 /**
@@ -19,7 +18,6 @@ const COPIED_BYTES_MAX = 4 * 1024
 
 export class MessageOutbox {
   readonly #socket: Socket
-  readonly #direct: DirectWriter
   /** The queued messages. A number is the length prefix of the message whose parts follow. */
   #queued: (Uint8Array | number)[] = []
   readonly #scratch = Buffer.allocUnsafeSlow(JOINED_BYTES_MAX)
@@ -28,7 +26,6 @@ export class MessageOutbox {
 
   constructor(socket: Socket) {
     this.#socket = socket
-    this.#direct = new DirectWriter(socket)
   }
 
   get isEmpty(): boolean {
@@ -72,8 +69,7 @@ export class MessageOutbox {
     let at = 0
     for (const part of queued) at = copy(part, out, at)
 
-    const written = this.#direct.write(out, 0, bytes)
-    if (written < bytes) this.#socket.write(out.subarray(written, bytes))
+    this.#socket.write(out.subarray(0, bytes))
   }
 
   /** Writes large parts as they are, and concatenates the small ones between them. */
@@ -103,9 +99,8 @@ export class MessageOutbox {
     }
     join()
 
-    const rest = this.#direct.writeAll(pieces)
     socket.cork()
-    for (const piece of rest) socket.write(piece)
+    for (const piece of pieces) socket.write(piece)
     socket.uncork()
   }
 }

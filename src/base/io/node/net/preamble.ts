@@ -9,7 +9,6 @@
  *
  *     00 'D' 'R' 'V' ‖ thread (2 bytes, big-endian) ‖ length of the service (1 byte) ‖ service
  */
-import { writeSync } from 'node:fs'
 import type { Socket } from 'node:net'
 
 /** The first bytes of a preamble. No message length, TLS record or HTTP request begins with them. */
@@ -28,7 +27,7 @@ export interface Arrival extends Destination {
   readonly head: Uint8Array
 }
 
-/** Makes a socket that is still connecting send the preamble before anything else, including a TLS ClientHello. */
+/** Writes the preamble, which must be a socket's first write. */
 export function sendPreamble(socket: Socket, { service, thread }: Destination): void {
   const bytes = Buffer.concat([
     MAGIC,
@@ -36,21 +35,7 @@ export function sendPreamble(socket: Socket, { service, thread }: Destination): 
     Buffer.from(service),
   ])
 
-  socket.prependOnceListener('connect', () => {
-    if (!('encrypted' in socket)) {
-      socket.write(bytes)
-      return
-    }
-
-    // Write to the descriptor, because a TLS socket would encrypt the bytes. Starting TLS only after the
-    // preamble is no option, because TLS on top of an existing socket cannot use Node's `onread`, with which
-    // the connection reads into its own buffer.
-    try {
-      writeSync(handleOf(socket).fd, bytes)
-    } catch (error) {
-      socket.destroy(error as Error)
-    }
-  })
+  socket.write(bytes)
 }
 
 /**

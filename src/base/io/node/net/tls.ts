@@ -45,9 +45,9 @@ const REASONS: ReadonlyMap<string, string> = new Map([
   ['INVALID_PURPOSE', 'its extended key usage must allow both serverAuth and clientAuth'],
 ])
 
-/** Opens the client's TLS socket. The handshake is still pending when this returns. */
-export function connectTls(options: tls.ConnectionOptions, identity: TlsIdentity): tls.TLSSocket {
-  return tls.connect({ ...options, ...identity, ...TLS_OPTIONS, checkServerIdentity: () => undefined })
+/** Starts the client side of TLS on a connected socket. The handshake is still pending when this returns. */
+export function connectTls(socket: Socket, identity: TlsIdentity): tls.TLSSocket {
+  return tls.connect({ socket, ...identity, ...TLS_OPTIONS, checkServerIdentity: () => undefined })
 }
 
 /**

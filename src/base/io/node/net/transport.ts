@@ -117,23 +117,22 @@ async function connect(
   })
   if (addresses === undefined || signal.aborted) throw unreachable(address, signal.reason)
 
-  // Open the socket, and send the preamble.
+  // Open the socket. Without TLS, read into the stream's own buffer, because Node would otherwise allocate 64 KB for each read.
   const stream = new MessageStream()
-  const connectOptions = {
+  const onRead = (oversizedLength: number | undefined): boolean =>
+    rejectOversized(oversizedLength, { stream, socket, peer: address })
+  const onread = {
+    buffer: () => stream.freeSpace(),
+    callback: (count: number) => onRead(stream.commit(count)),
+  }
+  let socket = net.connect({
     ...endpoint,
     ...lookupOptions(async () => addresses),
     autoSelectFamilyAttemptTimeout: Math.ceil(timeoutMs / 2),
-    // Read into the stream's own buffer, because Node would otherwise allocate 64 KB for each read.
-    onread: {
-      buffer: () => stream.freeSpace(),
-      callback: (count: number) => rejectOversized(stream.commit(count), { stream, socket, peer: address }),
-    },
-  }
-  const secured = identity === undefined ? undefined : connectTls(connectOptions, identity)
-  const socket: net.Socket = secured ?? net.connect(connectOptions)
-  sendPreamble(socket, { service, thread })
+    noDelay: true,
+    onread: identity === undefined ? onread : undefined,
+  })
   socket.on('error', () => {}) // writing the preamble may fail before the connection has its listeners
-  socket.setNoDelay(true)
 
   // Allow half of `timeoutMs` for each address, because Node moves on to the next one after that time. Add
   // one more half, so that the last address gets all of `timeoutMs`.
@@ -141,29 +140,33 @@ async function connect(
   let cancelTimeout = destroyAfter(socket, connectTimeoutMs, (ms) =>
     unreachable(address, `no response within ${ms} ms`),
   )
-  let isReached = false
-  socket.once('connect', () => {
-    isReached = true
-    cancelTimeout()
-    // Give TLS a longer timeout of its own, because it needs two more round trips and the CPU of both
-    // processes.
-    if (secured !== undefined)
-      cancelTimeout = destroyAfter(socket, 4 * timeoutMs, (ms) => tlsTimeoutFault(address, ms))
-  })
   const abort = (): void => void socket.destroy(unreachable(address, signal.reason))
   signal.addEventListener('abort', abort)
 
   try {
-    await once(socket, secured === undefined ? 'connect' : 'secureConnect').catch((cause: unknown) => {
-      if (cause instanceof Fault) throw cause
-      throw isReached ? tlsConnectFault(address, cause) : unreachable(address, cause)
+    await once(socket, 'connect').catch((cause: unknown) => {
+      throw cause instanceof Fault ? cause : unreachable(address, cause)
     })
-    if (socket.destroyed) throw unreachable(address, socket.errored)
+    cancelTimeout()
+    sendPreamble(socket, { service, thread })
 
-    const connection = createConnection(socket, address, stream)
     // A Unix socket counts as the same host too, because both of its addresses are undefined.
     const isSameHost = socket.remoteAddress === socket.localAddress || isLocal(`${socket.remoteAddress}:0`)
-    if (secured !== undefined) await verifyServer(connection, secured)
+    if (socket.destroyed) throw unreachable(address, socket.errored)
+    if (identity === undefined) return { ...createConnection(socket, address, stream), isSameHost }
+
+    // Give TLS a longer timeout of its own, because it needs two more round trips and the CPU of both processes.
+    const secured = connectTls(socket, identity).on('error', () => {})
+    socket = secured
+    cancelTimeout = destroyAfter(secured, 4 * timeoutMs, (ms) => tlsTimeoutFault(address, ms))
+    await once(secured, 'secureConnect').catch((cause: unknown) => {
+      throw cause instanceof Fault ? cause : tlsConnectFault(address, cause)
+    })
+    if (secured.destroyed) throw unreachable(address, secured.errored)
+
+    secured.on('data', (bytes: Buffer) => onRead(stream.push(bytes)))
+    const connection = createConnection(secured, address, stream)
+    await verifyServer(connection, secured)
     return { ...connection, isSameHost }
   } finally {
     cancelTimeout()

@@ -8,7 +8,7 @@
  */
 import type { ByteStream } from '#base/lib/byte-stream.ts'
 import type { ByteParts } from '#base/lib/bytes.ts'
-import { coalesceParts, lengthOf } from '#base/io/node/net/direct/pieces.ts'
+import { coalesceParts, concatParts, lengthOf } from '#base/io/node/net/pieces.ts'
 import type { UpgradedSocket } from '#base/io/net/upgraded-socket.ts'
 
 const PIECE_BYTES = 32 * 1024
@@ -224,7 +224,7 @@ export class MessageSender {
 
     // Copy the parts, because they are valid only until the next read. At the stream's end, send an empty
     // final fragment.
-    const payload = Buffer.concat(coalesceParts(parts ?? []))
+    const payload = concatParts(parts ?? [])
     const head = frameHead(item.opcode | (parts === undefined ? FINAL : 0), payload.length)
     item.opcode = CONTINUATION
     this.#queue.unshift(this.#framesOf([head, payload]))

@@ -9,7 +9,6 @@ import type { IncomingMessage } from 'node:http'
 import { Duplex } from 'node:stream'
 import { type Server, WebSocket, WebSocketServer as Framing } from 'ws'
 import { FIXED_BUDGET, type MemoryBudget } from '#base/io/memory-budget.ts'
-import { type BatchSender, batchShortWrites } from '#base/io/node/net/direct/short-writes.ts'
 import { type HttpResponse, offersUpgrade, type BufferedBody } from '#base/io/net/http.ts'
 import type { SocketOwner, UpgradedSocket } from '#base/io/net/upgraded-socket.ts'
 import type { ServedWebSocket, WebSocketServer } from '#base/io/net/web-socket.ts'
@@ -33,11 +32,9 @@ const FRAME_BYTES = 6
  */
 export function createWebSocketServer(options: {
   readonly messageBytesMax: number
-  /** Without it, messages to many callers are written one by one. */
-  readonly sender?: BatchSender | undefined
   readonly budget?: Pick<MemoryBudget, 'isExceeded'> | undefined
 }): WebSocketServer {
-  const { sender, budget = FIXED_BUDGET } = options
+  const { budget = FIXED_BUDGET } = options
 
   const framing = new Framing({
     WebSocket: FramedSocket,
@@ -54,7 +51,6 @@ export function createWebSocketServer(options: {
   const open = new OpenSockets(budget)
 
   return {
-    batchWrites: (run) => (sender === undefined ? run() : batchShortWrites(sender, run)),
     accept(head, onConnection) {
       const key = head.headers['sec-websocket-key']
       if (!offersUpgrade(head, 'websocket') || head.headers['sec-websocket-version'] !== '13')

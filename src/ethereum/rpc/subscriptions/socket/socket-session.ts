@@ -12,7 +12,7 @@ import { Semaphore } from '#base/lib/semaphore.ts'
 import { faultCode, messageOf } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
-import type { ServedWebSocket, WebSocketServer } from '#base/io/net/web-socket.ts'
+import type { ServedWebSocket } from '#base/io/net/web-socket.ts'
 import type { Random } from '#base/io/random.ts'
 import { type Body, type Call, readBody } from '#ethereum/rpc/server/envelope.ts'
 import { CODE, errorText, type RpcError, TIMED_OUT } from '#ethereum/rpc/server/errors.ts'
@@ -107,20 +107,14 @@ export interface SocketDeps {
 
 interface SessionDeps extends SocketDeps {
   readonly bufferQuota: Semaphore
-  /** Runs a function, and batches the socket writes that it makes. */
-  readonly together: WebSocketServer['batchWrites']
   /** Sessions that queued notifications in this event loop turn. */
   readonly notified: SocketSession[]
 }
 
 /** Extends `deps` with the state that all sessions of a server share. */
-export function sessionDeps(
-  deps: SocketDeps,
-  together: SessionDeps['together'] = (run) => run(),
-): SessionDeps {
+export function sessionDeps(deps: SocketDeps): SessionDeps {
   return {
     ...deps,
-    together,
     bufferQuota: new Semaphore(BUFFERED_BYTES_MAX, { fairShare: true }),
     notified: [],
   }
@@ -376,11 +370,10 @@ export class SocketSession {
 
   /** Writes the notifications that all sessions have queued in this turn. */
   #flushAll(): void {
-    const sessions = this.#deps.notified.splice(0)
-    this.#deps.together(() => {
-      for (const session of sessions) session.#writeUnsent()
-    })
-    for (const session of sessions) if (session.#socket.flushed() === undefined) session.#notifiedBytes = 0
+    for (const session of this.#deps.notified.splice(0)) {
+      session.#writeUnsent()
+      if (session.#socket.flushed() === undefined) session.#notifiedBytes = 0
+    }
   }
 
   #writeUnsent(): void {

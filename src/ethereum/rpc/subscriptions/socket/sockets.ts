@@ -25,7 +25,7 @@ export function withSockets(
   guard: SocketGuard = (_request, ...own) => own,
 ): HttpHandler<HttpResponse | HttpUpgrade> {
   const { connections } = deps.metrics
-  const shared = sessionDeps(deps, server.batchWrites)
+  const shared = sessionDeps(deps)
   let open = 0
 
   return (request) => {

@@ -19,8 +19,12 @@ import { releaseRead, viewOf } from '#base/io/node/http/retained-bytes.ts'
 import { Deadline } from './deadline.ts'
 import type { BufferKind, ConnectionHost } from './host.ts'
 import { SocketWriter } from './socket-writer.ts'
+import type { TurnReader } from './turn.ts'
 
-export class HttpConnection implements Http1Owner {
+/** A longer read is served at once, so that little memory waits for the end of a turn. */
+const DEFERRED_BYTES_MAX = 4_096
+
+export class HttpConnection implements Http1Owner, TurnReader {
   readonly socket: Socket
   readonly host: ConnectionHost
   readonly remote: string
@@ -32,6 +36,7 @@ export class HttpConnection implements Http1Owner {
   progressMs: number
   /** True once the caller has closed its sending side. */
   isHalfClosed = false
+  isSlow = false
 
   /** The value of `unreadBytes` at the last sweep. */
   #sweptUnreadBytes = 0
@@ -45,6 +50,8 @@ export class HttpConnection implements Http1Owner {
   #http2: Http2Connection | undefined
   #upgraded: UpgradedConnection | undefined
 
+  /** Bytes that wait until the other sockets have been read. */
+  #read: Buffer | undefined
   #onFirstRequest: (() => void) | undefined
   #endedMs: number | undefined
   #lastReadMs: number
@@ -58,14 +65,14 @@ export class HttpConnection implements Http1Owner {
     this.#lastReadMs = host.nowMs
     this.#onFirstRequest = onFirstRequest
 
-    this.#writer = new SocketWriter(socket, (changeBytes) => this.#onUnread(changeBytes))
+    this.#writer = new SocketWriter(socket, host.turn, {
+      onUnread: (changeBytes) => this.#onUnread(changeBytes),
+      onFlushed: () => this.#onFlushed(),
+    })
     this.#deadline = new Deadline(host)
     this.#http1 = new Http1Connection(this)
 
     socket.on('data', (bytes: Buffer) => this.#onData(bytes))
-    socket.on('drain', () => {
-      if (this.#writer.drained()) this.#upgraded?.drained()
-    })
     socket.on('end', () => this.#onEnd())
     socket.on('close', () => this.#onClose())
     socket.on('error', () => {}) // a reset; `close` follows
@@ -81,6 +88,10 @@ export class HttpConnection implements Http1Owner {
     return this.#writer.unreadBytes + (this.#http2?.unreadBytes ?? 0)
   }
 
+  get isFlushed(): boolean {
+    return this.#writer.isFlushed
+  }
+
   /** The time of the last bytes from the caller, or Infinity while a request is being handled. */
   get idleSinceMs(): number {
     return (this.#http1 ?? this.#http2)?.isBusy ? Number.POSITIVE_INFINITY : this.#lastReadMs
@@ -88,7 +99,7 @@ export class HttpConnection implements Http1Owner {
 
   /** True between the requests of HTTP/1.1. */
   get idle(): boolean {
-    return this.#http1?.isIdle === true
+    return this.#read === undefined && this.#http1?.isIdle === true
   }
 
   /** Enforces the deadlines, and records whether the caller is reading its responses. */
@@ -127,8 +138,11 @@ export class HttpConnection implements Http1Owner {
   /** Sends parts, unless the connection has ended. Returns false under backpressure. */
   write(parts: ByteParts): boolean {
     if (this.#endedMs !== undefined || this.socket.destroyed) return true
-    this.#writer.send(parts)
-    return !this.#writer.blocked
+    return this.#writer.send(parts)
+  }
+
+  flush(): void {
+    this.#writer.flush()
   }
 
   /** Stops serving requests. Bytes that were already written are still sent. */
@@ -137,7 +151,7 @@ export class HttpConnection implements Http1Owner {
     this.#endedMs = this.host.nowMs
     this.#leaveHttp1()
     this.socket.resume()
-    if (this.#writer.unreadBytes === 0) this.#linger()
+    if (this.#writer.isFlushed) this.#linger()
   }
 
   /**
@@ -150,8 +164,9 @@ export class HttpConnection implements Http1Owner {
     releaseRead(bytes)
   }
 
-  /** Destroys the socket at once, without sending what is still buffered. */
+  /** Destroys the socket at once, without sending what the OS does not accept now. */
   cut(): void {
+    this.flush()
     this.socket.destroy()
   }
 
@@ -174,7 +189,10 @@ export class HttpConnection implements Http1Owner {
       {
         remote: this.remote,
         write: (parts) => this.write(parts),
-        unreadBytes: () => this.unreadBytes,
+        unreadBytes: () => {
+          this.flush()
+          return this.unreadBytes
+        },
         pause: () => void this.socket.pause(),
         resume: () => void this.socket.resume(),
         end: () => this.end(),
@@ -185,8 +203,15 @@ export class HttpConnection implements Http1Owner {
 
     this.#upgraded.start(createOwner)
     if (this.isHalfClosed) return this.end()
-    if (early.length > 0) this.socket.unshift(early)
+    if (this.#read !== undefined) this.#read = Buffer.concat([early, this.#read])
+    else if (early.length > 0) this.socket.unshift(early)
     if (this.host.draining) this.drain()
+  }
+
+  serveRead(): void {
+    const bytes = this.#read
+    this.#read = undefined
+    if (bytes !== undefined && !this.socket.destroyed) this.#serve(bytes)
   }
 
   #leaveHttp1(): void {
@@ -202,31 +227,47 @@ export class HttpConnection implements Http1Owner {
 
   #onData(bytes: Buffer): void {
     this.#lastReadMs = this.host.nowMs
+
+    if (this.#read !== undefined) {
+      const all = Buffer.concat([this.#read, bytes])
+      this.#read = undefined
+      this.#serve(all)
+    } else if (bytes.length > DEFERRED_BYTES_MAX) {
+      this.#serve(bytes)
+    } else {
+      this.#read = bytes
+      this.host.turn.serveSoon(this)
+    }
+  }
+
+  #serve(bytes: Buffer): void {
     if (this.#http1 !== undefined) return this.#http1.onBytes(bytes)
     if (this.#endedMs === undefined) return this.#upgraded?.receive(viewOf(bytes))
 
     // The connection has ended. Discard the input, and extend the lingering close if all responses have been
     // sent.
-    if (this.#writer.unreadBytes === 0) this.#deadline.forClose(this.#endedMs)
+    if (this.#writer.isFlushed) this.#deadline.forClose(this.#endedMs)
     this.discard(bytes)
   }
 
-  /**
-   * Handles a change in the number of unread response bytes. While there are some, each change restarts the
-   * caller's time to read them. Once there are none, a connection that has ended begins its lingering close.
-   */
+  /** Counts a change in the unread response bytes. While there are some, each change restarts the caller's time to read them. */
   #onUnread(changeBytes: number): void {
     this.host.onUnread(changeBytes)
+    if (this.#writer.unreadBytes > 0) this.#deadline.forClient()
+  }
+
+  /** Goes on once all responses have been sent. A connection that has ended begins its lingering close. */
+  #onFlushed(): void {
     if (this.socket.destroyed) return
-    if (this.#writer.unreadBytes > 0) return this.#deadline.forClient()
     if (this.#endedMs !== undefined) return this.#linger()
 
-    // All responses have been sent, and the connection stays open.
     this.#deadline.clear()
     this.#http1?.onFlushed()
+    this.#upgraded?.drained()
   }
 
   #onEnd(): void {
+    this.serveRead()
     this.isHalfClosed = true
     if (this.#http1 === undefined) this.end()
     else this.#http1.onHalfClosed()

@@ -2,6 +2,7 @@
 import type { Server } from 'node:http'
 import type { HttpLimits } from '#base/io/node/http/limits.ts'
 import type { CorsHeaders, HttpGate, HttpHandler, HttpResponse, HttpUpgrade } from '#base/io/net/http.ts'
+import type { Turn } from './turn.ts'
 
 /** Request bytes that no handler has received yet, or response bytes that the caller has not read yet. */
 export type BufferKind = 'heldBytes' | 'unreadBytes'
@@ -15,6 +16,7 @@ export interface ConnectionHost {
   readonly identityHeaders: Readonly<Record<string, string>>
   /** The node:http server that parses the requests of all connections. It never listens. */
   readonly parserServer: Server
+  readonly turn: Turn
 
   /**
    * Cached monotonic time, so that no request has to read a clock. The listener updates it twice a second,

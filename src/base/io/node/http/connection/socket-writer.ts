@@ -1,123 +1,156 @@
 /**
- * The write buffer of one connection. It counts the bytes that the OS has not accepted, and writes them in
- * pieces, so that the progress of a slow caller is visible.
- *
- * While nothing is queued, a short message goes through `writeShort`. That function writes directly to the
- * socket's file descriptor, or collects the write into a batch with those of other sockets.
+ * The write buffer of one connection. It holds short messages until the end of the turn (`turn.ts`), and writes them
+ * together. It counts the bytes that the OS has not accepted, and writes those in pieces, so that the progress of a slow
+ * caller is visible.
  */
-import type { Socket } from 'node:net'
+import type { Writable } from 'node:stream'
 import type { ByteParts } from '#base/lib/bytes.ts'
-import { DirectWriter } from '#base/io/node/net/direct/direct-write.ts'
-import { coalesceParts } from '#base/io/node/net/direct/pieces.ts'
-import { flushShortWrites, type ShortWriter, writeShort } from '#base/io/node/net/direct/short-writes.ts'
+import { coalesceParts } from '#base/io/node/net/pieces.ts'
+import type { Turn, TurnWriter } from './turn.ts'
 
-/** Under backpressure, small pieces are concatenated up to this size. */
-const JOINED_BYTES_MAX = 16_384
+/** The most bytes that are held, and the number of unread bytes from which the writer signals backpressure. */
+const BUFFERED_BYTES_MAX = 16_384
 /** The most bytes in one write to the socket. */
 const PIECE_BYTES = 256 * 1024
 
-export class SocketWriter implements ShortWriter {
-  readonly #socket: Socket
-  /**
-   * Writes to the socket's file descriptor. Like `isWaiting`, `queue` and `onQueued`, it is public only for
-   * `writeShort`.
-   */
-  readonly direct: DirectWriter
+export interface WriterEvents {
   /** Called with each change of `unreadBytes`. */
-  readonly #onUnread: (changeBytes: number) => void
+  onUnread(changeBytes: number): void
+  /** Called when the OS has accepted all bytes, unless `isFlushed` was true right after their `send`. Never called during `send`. */
+  onFlushed(): void
+}
 
-  /** The bytes that have not been handed to the socket yet. */
-  #rest: Buffer[] = []
-  /** True while a write of this socket waits in a batch, which must be flushed before the next write. */
-  isWaiting = false
-  #closed = false
-  /** True under backpressure, until `drained` is called. */
-  blocked = false
-  /** Bytes written but not yet accepted by the OS. */
+export class SocketWriter implements TurnWriter {
+  /** Bytes that the OS has been offered, but has not accepted yet, and all that are queued behind them. */
   unreadBytes = 0
 
-  constructor(socket: Socket, onUnread: (changeBytes: number) => void) {
+  readonly #socket: Writable
+  readonly #turn: Pick<Turn, 'flushSoon'>
+  readonly #events: WriterEvents
+
+  /** The parts that wait for the end of the turn. There are none while `unreadBytes` is above zero. */
+  #held: ByteParts[number][] = []
+  /** Their size, with one byte for each character of a string. */
+  #heldBytes = 0
+  /** The bytes that wait for the socket to complete its write. */
+  #rest: Buffer[] = []
+  #restBytes = 0
+  #isBlocked = false
+  #isClosed = false
+
+  constructor(socket: Writable, turn: Pick<Turn, 'flushSoon'>, events: WriterEvents) {
     this.#socket = socket
-    this.direct = new DirectWriter(socket)
-    this.#onUnread = onUnread
+    this.#turn = turn
+    this.#events = events
   }
 
-  /** Sends parts, which must not be modified while `unreadBytes` is above zero. */
-  send(parts: ByteParts): void {
-    if (this.isWaiting) flushShortWrites()
-
-    // If nothing is queued, bypass the stream and write to the file descriptor.
-    const isClear = this.unreadBytes === 0 && !this.blocked && this.#socket.writableLength === 0
-    if (isClear && writeShort(parts, this)) return
-
-    const pieces = coalesceParts(parts)
-    const unwritten = isClear ? this.direct.writeAll(pieces) : pieces
-    for (const piece of unwritten) this.#enqueue(piece)
-    this.#writeRest()
+  /** True if the OS has accepted all bytes. */
+  get isFlushed(): boolean {
+    return this.unreadBytes === 0 && this.#held.length === 0
   }
 
-  /** Handles the socket's `drain` event. Returns true if more can be written. */
-  drained(): boolean {
-    this.blocked = false
-    this.#writeRest()
-    return !this.blocked
+  /**
+   * Sends parts, which must not be modified until `isFlushed`. Returns false under backpressure, which lasts until
+   * `onFlushed`.
+   */
+  send(parts: ByteParts): boolean {
+    const wasFlushed = this.isFlushed
+    for (const part of parts) {
+      this.#held.push(part)
+      this.#heldBytes += part.length
+    }
+
+    if (this.unreadBytes === 0 && this.#heldBytes <= BUFFERED_BYTES_MAX) {
+      if (wasFlushed) this.#turn.flushSoon(this)
+      return !this.#isBlocked
+    }
+
+    this.#writeHeld()
+    if (!wasFlushed && this.isFlushed) process.nextTick(() => this.#reportIfFlushed())
+    this.#isBlocked ||= this.unreadBytes >= BUFFERED_BYTES_MAX
+    return !this.#isBlocked
+  }
+
+  /** Writes the held parts now. */
+  flush(): void {
+    if (this.#held.length === 0) return
+    this.#writeHeld()
+    this.#reportIfFlushed()
   }
 
   close(): void {
-    this.#closed = true
+    this.#isClosed = true
+    this.#held = []
     this.#rest = []
-    this.#changeUnread(0)
+    this.#setUnread(0)
   }
 
-  /** Passes bytes to the socket's stream, which buffers those that the OS does not accept at once. */
-  queue(rest: Buffer): void {
-    if (!this.#closed) this.blocked = !this.#socket.write(rest, this.#countUnread)
+  #writeHeld(): void {
+    const held = this.#held
+    this.#held = []
+    this.#heldBytes = 0
+    if (this.#isClosed) return
+
+    for (const piece of coalesceParts(held)) this.#enqueue(piece)
+    this.#writeRest()
   }
 
-  onQueued(): void {
-    this.#countUnread()
-  }
-
-  /**
-   * Queues a piece. Small pieces are coalesced, because a caller that reads nothing can cause any number of
-   * them.
-   */
+  /** Queues a piece. Small pieces are joined, because a caller that reads nothing can cause any number of them. */
   #enqueue(piece: Buffer): void {
     const last = this.#rest.at(-1)
-    if (this.blocked && last !== undefined && last.length + piece.length <= JOINED_BYTES_MAX)
-      this.#rest[this.#rest.length - 1] = Buffer.concat([last, piece])
+    const isJoined = this.unreadBytes > 0 && last && last.length + piece.length <= BUFFERED_BYTES_MAX
+    if (isJoined) this.#rest[this.#rest.length - 1] = Buffer.concat([last, piece])
     else this.#rest.push(piece)
+    this.#restBytes += piece.length
   }
 
-  /** Passes queued bytes to the socket, in pieces, until it signals backpressure. */
+  /** Writes queued bytes for as long as the OS accepts them at once. */
   #writeRest(): void {
-    this.#socket.cork()
-    for (let next = this.#rest[0]; next !== undefined && !this.blocked; next = this.#rest[0]) {
-      if (next.length > PIECE_BYTES) this.#rest[0] = next.subarray(PIECE_BYTES)
-      else this.#rest.shift()
-      this.queue(next.subarray(0, PIECE_BYTES))
+    const socket = this.#socket
+    while (this.#rest.length > 0 && socket.writableLength === 0 && socket.writable) this.#writePiece()
+    this.#setUnread(this.#restBytes + socket.writableLength)
+  }
+
+  /** Writes up to `PIECE_BYTES` in one system call. */
+  #writePiece(): void {
+    const socket = this.#socket
+    const rest = this.#rest
+    const isVectored = rest.length > 1
+    if (isVectored) socket.cork()
+
+    for (let free = PIECE_BYTES; free > 0 && rest.length > 0;) {
+      let piece = rest[0] as Buffer
+      if (piece.length > free) {
+        rest[0] = piece.subarray(free)
+        piece = piece.subarray(0, free)
+      } else {
+        rest.shift()
+      }
+
+      free -= piece.length
+      this.#restBytes -= piece.length
+      socket.write(piece, this.#onWritten)
     }
-    this.#socket.uncork()
-    this.#countUnread()
+
+    if (isVectored) socket.uncork()
   }
 
-  /**
-   * Updates `unreadBytes`. This is also the callback of each write, because the socket emits no `drain` for
-   * small amounts.
-   */
-  readonly #countUnread = (error?: Error | null): void => {
-    if (this.#closed || error) return
-
-    const waitingBytes = this.#socket.writableLength
-    // Lift the backpressure if the OS has accepted all bytes.
-    if (waitingBytes === 0 && this.#rest.length === 0) this.blocked = false
-    this.#changeUnread(this.#rest.reduce((sum, { length }) => sum + length, waitingBytes))
+  readonly #onWritten = (error?: Error | null): void => {
+    if (error || this.unreadBytes === 0) return
+    this.#writeRest()
+    this.#reportIfFlushed()
   }
 
-  #changeUnread(bytes: number): void {
-    const change = bytes - this.unreadBytes
+  #reportIfFlushed(): void {
+    if (this.#isClosed || !this.isFlushed) return
+    this.#isBlocked = false
+    this.#events.onFlushed()
+  }
+
+  #setUnread(bytes: number): void {
+    const change = (this.#isClosed ? 0 : bytes) - this.unreadBytes
     if (change === 0) return
-    this.unreadBytes = bytes
-    this.#onUnread(change)
+    this.unreadBytes += change
+    this.#events.onUnread(change)
   }
 }

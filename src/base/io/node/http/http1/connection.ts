@@ -26,7 +26,7 @@ import {
 import type { RequestHead } from '#base/io/node/http/request.ts'
 import { append, releaseRead, retain } from '#base/io/node/http/retained-bytes.ts'
 import { lastResponse } from '#base/io/node/net/last-response.ts'
-import { coalesceParts } from '#base/io/node/net/direct/pieces.ts'
+import { coalesceParts } from '#base/io/node/net/pieces.ts'
 import { canBeginHead, checkHead, withoutUpgrade } from './head.ts'
 import { type Parsed, Parser } from './parser.ts'
 
@@ -48,9 +48,11 @@ const CHUNKED_SLICE_BYTES = 1_024
 export interface Http1Owner extends ExchangeOwner {
   readonly socket: Socket
   readonly isHalfClosed: boolean
-  /** Bytes that the OS has not accepted yet. The owner calls `onFlushed` when none are left. */
-  readonly unreadBytes: number
+  /** True if the OS has accepted all written bytes. Otherwise the owner calls `onFlushed` when it has. */
+  readonly isFlushed: boolean
   write(parts: ByteParts): void
+  /** Offers the written bytes to the OS now, instead of at the end of the turn. */
+  flush(): void
   end(): void
   discard(bytes: Buffer): void
   /**
@@ -233,6 +235,8 @@ export class Http1Connection implements Channel {
 
   abort(): void {
     const { socket } = this.#owner
+    this.#owner.flush()
+
     // Reset a plain socket if the response is not chunked, because its truncated body would look complete
     // after a clean close.
     if (this.#current?.response.chunkedEncoding || 'encrypted' in socket) socket.destroy()
@@ -464,7 +468,7 @@ export class Http1Connection implements Channel {
     if (this.#probedBytes > 0) pieces[0] = (pieces[0] as Buffer).subarray(this.#probedBytes)
     this.#probedBytes = 0
     this.#owner.write(pieces)
-    if (this.#owner.unreadBytes === 0) done()
+    if (this.#owner.isFlushed) done()
     else this.#onFlushed = done
   }
 
@@ -500,10 +504,12 @@ export class Http1Connection implements Channel {
    * write. So each call writes one more byte of `RESPONSE_START`, with which the response will begin anyway.
    */
   #probe(): void {
-    const { isHalfClosed, unreadBytes } = this.#owner
-    if (!isHalfClosed || unreadBytes > 0 || this.#current?.response.headersSent !== false) return
-    if (this.#probedBytes < RESPONSE_START.length)
-      this.#owner.write([RESPONSE_START.charAt(this.#probedBytes++)])
+    const { isHalfClosed, isFlushed } = this.#owner
+    if (!isHalfClosed || !isFlushed || this.#current?.response.headersSent !== false) return
+    if (this.#probedBytes === RESPONSE_START.length) return
+
+    this.#owner.write([RESPONSE_START.charAt(this.#probedBytes++)])
+    this.#owner.flush()
   }
 
   /** Updates `heldBytes`, and reports the change to the listener. */

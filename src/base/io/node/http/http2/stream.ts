@@ -12,7 +12,7 @@ import { type HttpResponse, plain } from '#base/io/net/http.ts'
 import { Deadline } from '#base/io/node/http/connection/deadline.ts'
 import { type Channel, Exchange, type ExchangeOwner, overloaded } from '#base/io/node/http/exchange.ts'
 import type { RequestHead } from '#base/io/node/http/request.ts'
-import { coalesceParts } from '#base/io/node/net/direct/pieces.ts'
+import { concatParts } from '#base/io/node/net/pieces.ts'
 
 /** A response is written in pieces, so that the progress of a slow caller is visible. */
 const PIECE_BYTES = 64 * 1024
@@ -99,7 +99,7 @@ export class Http2Stream implements Channel {
 
   write(parts: ByteParts, done: () => void): void {
     // Copy the parts, because Node may still refer to the bytes after the stream has been reset.
-    this.#writePieces(Buffer.concat(coalesceParts(parts)), done)
+    this.#writePieces(concatParts(parts), done)
   }
 
   /**
