@@ -18,6 +18,8 @@ export interface Deflated {
 export interface CacheMark {
   /** A promise while the array is being compressed. */
   deflated: Deflated | Promise<Deflated> | undefined
+  /** True once a caller that could have taken gzip has been sent the array. */
+  wasSent: boolean
   readonly onGrowth: (addedBytes: number) => void
 }
 
@@ -30,7 +32,7 @@ const marks = new WeakMap<Uint8Array, CacheMark>()
  * evicted by then.
  */
 export function markCached(bytes: Uint8Array, onGrowth: (addedBytes: number) => void): void {
-  marks.set(bytes, { deflated: undefined, onGrowth })
+  marks.set(bytes, { deflated: undefined, wasSent: false, onGrowth })
 }
 
 /** Returns the mark of an array, or undefined if no cache owns it. */

@@ -12,6 +12,7 @@ import { concatBytes, joinParts, type ByteParts, utf8 } from '#base/lib/bytes.ts
 import { Fault } from '#base/lib/fault.ts'
 import type { AllowedOrigins } from '#base/lib/origins.ts'
 import type { SocketOwner, UpgradedSocket } from './upgraded-socket.ts'
+import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 import type { PortIdentity } from './ports.ts'
 
 export interface HttpServer {
@@ -31,7 +32,7 @@ export interface HttpServer {
       readonly certificate?: ServerCertificate | undefined
       readonly gate?: HttpGate
       /** The memory for buffered requests and responses. Without it, each has a fixed limit. */
-      readonly budget?: Pick<MemoryBudget, 'isExceeded'> | undefined
+      readonly budget?: (Pick<MemoryBudget, 'isExceeded'> & Partial<MemoryBudget>) | undefined
       /**
        * The web origins that may use the port; by default, none. The wrapper `httpServerFor` enforces this
        * option, and derives `cors` from it.
@@ -137,6 +138,8 @@ export interface HttpGate {
    * body of its 503 response.
    */
   shed?(): string | undefined
+  /** Identifies the caller of a request, so that callers can take turns at what they share. */
+  callerKeyOf?(head: HttpHead): CallerKey
 }
 
 export type BufferedBody = Uint8Array | string | ByteParts

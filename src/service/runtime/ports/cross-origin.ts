@@ -36,6 +36,7 @@ export async function protectListener(
     isLowOnMemory: (wantedBytes) => inner?.isLowOnMemory?.(wantedBytes) ?? true,
     left: (head) => inner?.left(head),
     shed: () => inner?.shed?.(),
+    callerKeyOf: (head) => inner?.callerKeyOf?.(head),
   }
 
   if (typeof origins !== 'object') return { ...options, gate }

@@ -3,17 +3,16 @@ import { createContentCoder } from '#base/io/node/compress/content-coder.ts'
 import { httpLimits } from '#base/io/node/http/limits.ts'
 import { memoryLimitBytes } from '#base/io/node/memory/memory.ts'
 import { openFilesMax } from '#base/io/node/process/usage.ts'
-import { compressResponses } from '#base/io/net/content-coding.ts'
+import { type CompressionOptions, compressResponses } from '#base/io/net/content-coding.ts'
 import type { HttpServer } from '#base/io/net/http.ts'
 import { type ConnectionSource, createHttpServer } from '#base/io/node/http/server.ts'
 import { protectListener } from './cross-origin.ts'
 import { type OwnNameSettings, withExternalHttp } from './own-name.ts'
 
-/**
- * Maximum number of responses being compressed at once, four of them in parallel. Further ones are sent
- * uncompressed.
- */
+/** Maximum number of responses being compressed at once, four of them in parallel. Further ones wait. */
 const COMPRESSIONS_MAX = 32
+/** The most bytes of responses that wait for that before new requests do, unless the memory budget is smaller. */
+const QUEUED_BYTES_MAX = 64 * 1024 * 1024
 /** Smaller responses are not compressed, because the fixed cost of 100 µs would save little. */
 const COMPRESSION_BYTES_MIN = 16_384
 /** The memory limit that one connection needs, of which an idle one takes only a few percent. */
@@ -48,16 +47,24 @@ export function httpServerFor(settings: HttpSettings): HttpServer {
     httpWorker?.source,
   )
 
-  const compression = {
+  const guarded: HttpServer = {
+    listen: async (options, handler) =>
+      server.listen(
+        await protectListener(options, vhosts),
+        compressResponses(handler, compressionFor(options)),
+      ),
+  }
+  return httpWorker === undefined ? withExternalHttp(guarded, settings) : guarded
+}
+
+function compressionFor({ gate, budget }: Parameters<HttpServer['listen']>[0]): CompressionOptions {
+  return {
     coder: createContentCoder(),
     bytesMin: COMPRESSION_BYTES_MIN,
     concurrencyMax: COMPRESSIONS_MAX,
+    queuedBytesMax: Math.min(QUEUED_BYTES_MAX, budget?.retainedBytesMax ?? Infinity),
+    callerKeyOf: (head) => gate?.callerKeyOf?.(head),
   }
-  const guarded: HttpServer = {
-    listen: async (options, handler) =>
-      server.listen(await protectListener(options, vhosts), compressResponses(handler, compression)),
-  }
-  return httpWorker === undefined ? withExternalHttp(guarded, settings) : guarded
 }
 
 /** Returns the number of connections for which there is memory, but at least the default limit. */

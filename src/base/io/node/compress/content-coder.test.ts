@@ -3,6 +3,7 @@ import { after, before, test } from 'node:test'
 import { gunzipSync, zstdDecompressSync } from 'node:zlib'
 import type { ByteStream } from '#base/lib/byte-stream.ts'
 import type { ByteParts } from '#base/lib/bytes.ts'
+import { markCached } from '#base/lib/cached-bytes.ts'
 import { createHttpServer } from '#base/io/node/http/server.ts'
 import { compressResponses } from '#base/io/net/content-coding.ts'
 import type { HttpListener, HttpResponse } from '#base/io/net/http.ts'
@@ -20,7 +21,13 @@ let listener: HttpListener
 const broken: unknown[] = []
 
 before(async () => {
-  const compressing = { coder: createContentCoder(), bytesMin: BYTES_MIN, concurrencyMax: WHOLE_MAX }
+  const compressing = {
+    coder: createContentCoder(),
+    bytesMin: BYTES_MIN,
+    concurrencyMax: WHOLE_MAX,
+    queuedBytesMax: LONG.length,
+    callerKeyOf: () => undefined,
+  }
   listener = await createHttpServer().listen(
     { host: '127.0.0.1', port: 0, bodyBytesMax: 1_000, onBroken: (cause) => broken.push(cause) },
     compressResponses(({ target }) => responses[target.slice(1)]?.() ?? assert.fail(target), compressing),
@@ -91,7 +98,7 @@ test('sent is called for a compressed response', async () => {
   await sent.promise
 })
 
-test('responses are sent uncompressed at the concurrency limit', async () => {
+test('responses beyond the concurrency limit wait, and are compressed too', async () => {
   const CLIENTS = 8
   const together = Promise.withResolvers<void>()
   let requested = 0
@@ -102,9 +109,43 @@ test('responses are sent uncompressed at the concurrency limit', async () => {
       return { status: 200, headers: JSON_TYPE, body: LONG }
     },
   }
-  const got = await Promise.all(Array.from({ length: CLIENTS }, () => get('text')))
-  assert.equal(got.filter(({ headers }) => headers['content-encoding'] === 'gzip').length, WHOLE_MAX)
-  assert.equal((await get('text')).headers['content-encoding'], 'gzip')
+  const codings = Array.from({ length: CLIENTS }, (_, i) => (i % 2 === 0 ? 'gzip' : 'zstd'))
+  const got = await Promise.all(codings.map((coding) => get('text', coding)))
+  assert.deepEqual(
+    got.map(({ headers }) => headers['content-encoding']),
+    codings,
+  )
+})
+
+test('a cached result is compressed once for the headers of common clients, whatever surrounds it', async () => {
+  const result = Buffer.from(LONG)
+  let growths = 0
+  markCached(result, () => growths++)
+  let id = 0
+  responses = {
+    batch: () => ({ status: 200, headers: JSON_TYPE, body: [`[${++id},`, result, ',', result, ']'] }),
+  }
+
+  for (const [client, accepts, coding] of [
+    ['Chrome, first request', 'gzip, deflate, br, zstd', 'zstd'],
+    ['Chrome', 'gzip, deflate, br, zstd', 'gzip'],
+    ['curl', 'deflate, gzip, br, zstd', 'gzip'],
+    ['Go, OkHttp', 'gzip', 'gzip'],
+    ['fetch, requests', 'gzip, deflate', 'gzip'],
+    ['axios', 'gzip, compress, deflate, br', 'gzip'],
+    ['Ruby', 'gzip;q=1.0,deflate;q=0.6,identity;q=0.3', 'gzip'],
+    ['an old proxy', 'x-gzip', 'gzip'],
+    ['zstd alone', 'zstd', 'zstd'],
+  ]) {
+    const { headers, bytes } = await get('batch', accepts)
+    assert.equal(headers['content-encoding'], coding, client)
+    const expand = coding === 'gzip' ? gunzipSync : zstdDecompressSync
+    assert.ok(expand(bytes).toString() === `[${id},${LONG},${LONG}]`, client)
+  }
+
+  const fetched = await fetch(`http://127.0.0.1:${listener.port}/batch`)
+  assert.ok((await fetched.text()) === `[${id},${LONG},${LONG}]`)
+  assert.equal(growths, 1)
 })
 
 test('short bodies, images, event streams and HEAD responses are not compressed', async () => {

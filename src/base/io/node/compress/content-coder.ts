@@ -1,30 +1,59 @@
 /**
- * Streaming zstd and gzip compression of HTTP responses, both at level 1. JSON-RPC shrinks by a factor of 5
+ * Zstd and gzip compression of HTTP responses, both at level 1. JSON-RPC shrinks by a factor of 5
  * to 7, at 100 MB/s (gzip) or 400 MB/s (zstd) per CPU. Compression runs in Node's thread pool, so the event
  * loop only handles the output chunks.
  */
-import { constants, createGzip, createZstdCompress } from 'node:zlib'
+import { promisify } from 'node:util'
+import { constants, createGzip, createZstdCompress, zstdCompress } from 'node:zlib'
 import type { ByteStream } from '#base/lib/byte-stream.ts'
-import type { ByteParts } from '#base/lib/bytes.ts'
-import { coalesceParts } from '#base/io/node/net/pieces.ts'
+import { type ByteParts, sizeOf } from '#base/lib/bytes.ts'
+import { cacheMarkOf } from '#base/lib/cached-bytes.ts'
+import { coalesceParts, concatParts } from '#base/io/node/net/pieces.ts'
 import type { ContentCoder } from '#base/io/net/content-coding.ts'
+import { gzip, gzipFromCache } from './joined-gzip.ts'
 
 /** Output bytes per chunk. Each chunk takes one iteration of the event loop. */
 const CHUNK_BYTES = 64 * 1024
-const CODERS = {
-  zstd: () =>
-    createZstdCompress({ chunkSize: CHUNK_BYTES, params: { [constants.ZSTD_c_compressionLevel]: 1 } }),
-  gzip: () => createGzip({ chunkSize: CHUNK_BYTES, level: 1 }),
-}
-type Coding = keyof typeof CODERS
-type Coder = ReturnType<(typeof CODERS)[Coding]>
+const ZSTD = { chunkSize: CHUNK_BYTES, params: { [constants.ZSTD_c_compressionLevel]: 1 } }
+const zstdInPool = promisify(zstdCompress)
 
-/** Creates a ContentCoder that offers zstd (preferred) and gzip. */
+const CODINGS = {
+  zstd: {
+    stream: () => createZstdCompress(ZSTD),
+    whole: async (body: ByteParts): Promise<ByteParts> => [await zstdInPool(concatParts(body), ZSTD)],
+  },
+  gzip: { stream: () => createGzip({ chunkSize: CHUNK_BYTES, level: 1 }), whole: gzip },
+}
+type Coding = keyof typeof CODINGS
+type Coder = ReturnType<(typeof CODINGS)[Coding]['stream']>
+
+/** Creates a ContentCoder that offers zstd and gzip. */
 export function createContentCoder(): ContentCoder {
   return {
-    codings: Object.keys(CODERS),
-    encode: (coding, source) => new CodedStream(CODERS[coding as Coding](), source),
+    codings: Object.keys(CODINGS),
+    choose(codings, body) {
+      if (codings.length === 1) return codings[0] as string
+
+      // Prefer zstd, which is faster, except for results that are requested again: only gzip can reuse their blocks.
+      return body !== undefined && noteRepeats(body) > sizeOf(body) / 2 ? 'gzip' : 'zstd'
+    },
+    cached: (coding, body) => (coding === 'gzip' ? gzipFromCache(body) : undefined),
+    compress: (coding, body) => CODINGS[coding as Coding].whole(body),
+    encode: (coding, source) => new CodedStream(CODINGS[coding as Coding].stream(), source),
   }
+}
+
+/** Records that the cached arrays of a body are being sent, and returns the size of those that have been sent before. */
+function noteRepeats(body: ByteParts): number {
+  let repeatedBytes = 0
+  for (const part of body) {
+    const mark = typeof part === 'string' ? undefined : cacheMarkOf(part)
+    if (mark === undefined) continue
+
+    if (mark.wasSent || mark.deflated !== undefined) repeatedBytes += part.length
+    mark.wasSent = true
+  }
+  return repeatedBytes
 }
 
 /** A stream of the compressed bytes of `source`. */
