@@ -205,6 +205,7 @@ export class Guard {
       },
       isLowOnMemory: (wantedBytes) => inner.isLowOnMemory?.(wantedBytes) ?? true,
       shed: () => inner.shed?.(),
+      callerKeyOf: (head) => inner.callerKeyOf?.(innerHeads.get(head) ?? head),
       left: (head) => {
         const innerHead = innerHeads.get(head)
         innerHeads.delete(head)

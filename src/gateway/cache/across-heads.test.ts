@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import '#test/support/wasm.ts'
 import { fromUtf8 } from '#base/lib/bytes.ts'
+import { cacheMarkOf } from '#base/lib/cached-bytes.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { quantityText } from '#ethereum/rpc/encode/encode.ts'
@@ -10,7 +11,7 @@ import type { ForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
 import { hasTrait, methodOf, METHODS } from '#ethereum/rpc/methods/method-table.ts'
 import { type NamedHash, needOf } from '#ethereum/rpc/methods/need.ts'
 import { PASS_THROUGH } from '#ethereum/rpc/pass-through/table.ts'
-import { openHarness, rpc } from '#gateway/testing/harness.ts'
+import { openHarness, requestOf, rpc } from '#gateway/testing/harness.ts'
 import { block, headAt } from '#gateway/testing/stub-replica.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
 import { createForwarder } from '#master/forwarding/forwarder.ts'
@@ -118,6 +119,18 @@ async function open(options: Options = {}) {
   }
   return { ...stage, replica, world, nextHead, resultOf, costOf }
 }
+
+test("a node's long response is served from bytes that can keep their compressed form", async () => {
+  await using stage = await open()
+  const result = [{ result: 'é'.repeat(20_000) }]
+  stage.world.respond = () => ({ result })
+  assert.equal(await stage.costOf(TRACE, TRACE), 1)
+  assert.deepEqual(await stage.resultOf(TRACE), result)
+
+  const response = stage.gateway.handle(requestOf(TRACE))
+  await stage.clock.advance(5)
+  assert.ok(cacheMarkOf(((await response).body as Uint8Array[])[1] as Uint8Array))
+})
 
 test('five callers who trace one block at five heads cost the node one trace, however they spell it', async () => {
   await using stage = await open()

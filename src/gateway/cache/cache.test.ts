@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import '#test/support/wasm.ts'
 import { fromUtf8 } from '#base/lib/bytes.ts'
+import { cacheMarkOf } from '#base/lib/cached-bytes.ts'
 import { openHarness, requestOf, rpc, type StubHandler } from '#gateway/testing/harness.ts'
 import { block, echoHead } from '#gateway/testing/stub-replica.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
@@ -134,6 +135,19 @@ test('ResponseCache evicts unused entries when it exceeds its size limit', async
     assert.equal(await stage.askedOf(rpc('eth_call', ['hot'])), 0)
   }
   assert.equal(await stage.askedOf(rpc('eth_call', [0])), 1)
+})
+
+test('ResponseCache responds with its own bytes, and counts their compressed form towards its size limit', async () => {
+  await using stage = await rig(() => ({ result: 'x'.repeat(20_000) }), 70_000)
+  const first = rpc('eth_call', [1])
+  const second = rpc('eth_call', [2])
+  await stage.askedOf(first)
+  await stage.askedOf(second)
+
+  const { body } = await stage.gateway.handle(requestOf(second))
+  const mark = cacheMarkOf((body as Uint8Array[])[1] as Uint8Array) ?? assert.fail('not marked')
+  mark.onGrowth(30_000)
+  assert.deepEqual([await stage.askedOf(second, 1), await stage.askedOf(first, 1)], [0, 1])
 })
 
 test('identical forwarded calls reach the node once, unless they read its transaction pool', async () => {

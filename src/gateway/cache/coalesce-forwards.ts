@@ -7,6 +7,7 @@
  * and only if its block has no trusted rules. Replicas cannot execute such a block, so the node would get
  * every repetition.
  */
+import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
 import { textKey } from '#ethereum/chain/codec/map-key.ts'
 import type { Ask, ForwardRequest, ForwardResponse } from '#gateway/forward/master-request.ts'
 import { isAbsent } from '#gateway/forward/transaction-lookup.ts'
@@ -24,6 +25,8 @@ import { compareHeads, headId } from '#ethereum/chain/block/decided-head.ts'
  * of that node.
  */
 const LIFETIME_MS = 10 * 60_000
+/** A result of this length is cached as bytes, which can keep their compressed form. */
+const ENCODED_LENGTH_MIN = 16_384
 
 /**
  * Returns a function that wraps `ask`, which sends calls to the master or upstream named `source`, so that
@@ -44,7 +47,12 @@ export function coalesceForwards(responses: Responses, clock: Clock): (source: s
     if (head !== undefined && (newest === undefined || compareHeads(head, newest) > 0)) responses.moveTo(head)
 
     const entry = responses.get(key)
-    return entry && 'response' in entry && clock.nowMs() < entry.expiresAtMs ? entry.response : undefined
+    if (entry === undefined || !('response' in entry) || clock.nowMs() >= entry.expiresAtMs) return undefined
+
+    const { response, bytes } = entry
+    if (bytes === undefined) return response
+    const json = fromUtf8(bytes)
+    return { ...response, json, cached: { json, bytes } }
   }
 
   const store = (key: string, call: ForwardRequest, response: ForwardResponse): void => {
@@ -53,7 +61,10 @@ export function coalesceForwards(responses: Responses, clock: Clock): (source: s
     if (!isComplete(call, response)) return
 
     const expiresAtMs = clock.nowMs() + LIFETIME_MS
-    responses.set(key, { response: { ...response, isShared: true }, expiresAtMs }, scope)
+    const isLong = response.kind === 'result' && response.json.length >= ENCODED_LENGTH_MIN
+    const bytes = isLong ? utf8(response.json) : undefined
+    const json = isLong ? '' : response.json
+    responses.set(key, { response: { ...response, json, isShared: true }, bytes, expiresAtMs }, scope)
   }
 
   const coalesce =

@@ -3,6 +3,8 @@
  * may be nearly all of them. An entry lasts until the head moves, unless its key names the blocks that it depends on.
  */
 import { LRUCache } from 'lru-cache'
+import { sizeOf } from '#base/lib/bytes.ts'
+import { cacheMarkOf, markCached } from '#base/lib/cached-bytes.ts'
 import { sameBlock } from '#ethereum/chain/block/block-ref.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import type { ForwardResponse } from '#gateway/forward/master-request.ts'
@@ -20,6 +22,8 @@ const NOT_ASCII = /\P{ASCII}/u
 /** A node's response, and the time at which it expires. */
 interface NodeResponse {
   readonly response: ForwardResponse
+  /** A long result, which is kept here instead of in the response. */
+  readonly bytes?: Uint8Array | undefined
   readonly expiresAtMs: number
 }
 
@@ -41,8 +45,6 @@ export class Responses {
     this.entryBytesMax = Math.max(1, Math.floor(ENTRY_SHARE * bytesMax))
     this.#entries = new LRUCache({
       maxSize: Math.max(1, Math.floor(bytesMax)),
-      maxEntrySize: this.entryBytesMax,
-      sizeCalculation: (entry, key) => ENTRY_BYTES + 2 * key.length + bytesOf(entry),
       dispose: (_, key) => this.#ofHead.delete(key),
     })
   }
@@ -60,8 +62,26 @@ export class Responses {
    * it is evicted.
    */
   set(key: string, entry: Entry, scope: 'head' | 'block'): void {
-    this.#entries.set(key, entry)
+    const size = ENTRY_BYTES + 2 * key.length + bytesOf(entry)
+    if (size > this.entryBytesMax) return void this.#entries.delete(key)
+
+    this.#insert(key, entry, { size, scope })
+    for (const bytes of arraysOf(entry))
+      if (cacheMarkOf(bytes) === undefined)
+        markCached(bytes, (addedBytes) => this.#grow(key, bytes, addedBytes))
+  }
+
+  #insert(key: string, entry: Entry, { size, scope }: { size: number; scope: 'head' | 'block' }): void {
+    this.#entries.delete(key) // `set` would keep the old size of the same entry
+    this.#entries.set(key, entry, { size })
     if (scope === 'head' && this.#entries.has(key)) this.#ofHead.add(key)
+  }
+
+  /** Counts the compressed form of `bytes`, if they are still cached. */
+  #grow(key: string, bytes: Uint8Array, addedBytes: number): void {
+    const { value: entry, size = 0 } = this.#entries.info(key) ?? {}
+    if (entry === undefined || !arraysOf(entry).includes(bytes)) return
+    this.#insert(key, entry, { size: size + addedBytes, scope: this.#ofHead.has(key) ? 'head' : 'block' })
   }
 
   /**
@@ -86,12 +106,18 @@ export function isSameHead(a: HeadContext, b: HeadContext | undefined): boolean 
   return sameBlock(a.head, b.head) && sameBlock(a.safe, b.safe) && sameBlock(a.finalized, b.finalized)
 }
 
+function arraysOf(entry: Entry): Uint8Array[] {
+  if (!('rest' in entry)) return entry.bytes === undefined ? [] : [entry.bytes]
+  return typeof entry.rest === 'string' ? [] : entry.rest.filter((part) => typeof part !== 'string')
+}
+
 /**
  * Estimates the memory of an entry. A string counts two bytes per character, unless it is known to be ASCII.
  */
 function bytesOf(entry: Entry): number {
   // Only a replica's response has `rest`, which is its JSON after the id.
-  if ('rest' in entry) return (typeof entry.rest === 'string' ? 2 : 1) * entry.rest.length
+  if ('rest' in entry) return typeof entry.rest === 'string' ? 2 * entry.rest.length : sizeOf(entry.rest)
+  if (entry.bytes !== undefined) return entry.bytes.length
 
   const { json } = entry.response
   return (NOT_ASCII.test(json) ? 2 : 1) * json.length

@@ -5,6 +5,7 @@
 import { textKey } from '#ethereum/chain/codec/map-key.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { type ByteParts, fromUtf8, joinParts, utf8 } from '#base/lib/bytes.ts'
+import { cacheMarkOf } from '#base/lib/cached-bytes.ts'
 import type { Link } from '#cluster/link/client.ts'
 import type { RouteResult } from '#gateway/routing/router.ts'
 import type { ForwardItem, ResponseItem } from '#ethereum/rpc/server/response.ts'
@@ -25,7 +26,7 @@ export interface KeyedCall {
 
 export interface SharedResponse {
   /** The response object after its id. */
-  readonly rest: string | Uint8Array
+  readonly rest: string | ByteParts
   /**
    * Set if the replica has not served the call, but asked for it to be forwarded, because it has no trusted
    * rules for these blocks. `rest` is then the response to use if no node serves the call.
@@ -100,7 +101,7 @@ export function toSharedResponse(
 
   const rest = restOf(text, start)
   // Put a short id in front, because `errorCodeIn` reads only the start of a response in parts.
-  const short = typeof rest === 'string' ? SHORT_START + rest : [SHORT_START, rest]
+  const short = typeof rest === 'string' ? SHORT_START + rest : [SHORT_START, ...rest]
   const code = errorCodeIn(short)
   if (TRANSIENT.includes(code)) return undefined
 
@@ -122,13 +123,22 @@ export function toSharedResponse(
 }
 
 /** Returns what follows `start`. A slice keeps its whole source in memory, so the text after a long id is copied. */
-function restOf(text: string | ByteParts, start: string): string | Uint8Array {
+function restOf(text: string | ByteParts, start: string): string | ByteParts {
   const isShort = start.length <= KEPT_START_MAX
   if (typeof text === 'string')
     return isShort ? text.slice(start.length) : fromUtf8(utf8(text.slice(start.length)))
 
+  // Share the arrays that the replica in this thread has cached, so that they are neither copied nor compressed again.
+  const [first, ...others] = text
+  if (typeof first === 'string' && first.startsWith(start) && others.every(isImmutable))
+    return [restOf(first, start) as string, ...others]
+
   const rest = joinParts(text).subarray(utf8(start).length)
-  return isShort ? rest : rest.slice()
+  return [isShort ? rest : rest.slice()]
+}
+
+function isImmutable(part: ByteParts[number]): boolean {
+  return typeof part === 'string' || cacheMarkOf(part) !== undefined
 }
 
 /** Returns the response object of an item, or undefined if the item must not be shared. */
@@ -157,7 +167,7 @@ export function responseFor({ start }: KeyedCall, shared: SharedResponse, head: 
 }
 
 function itemOf(start: string, { rest, blocks }: SharedResponse): ResponseItem {
-  if (typeof rest !== 'string') return { kind: 'encoded', parts: [start, rest] }
+  if (typeof rest !== 'string') return { kind: 'encoded', parts: [start, ...rest] }
   if (blocks === undefined) return { kind: 'responded', json: start + rest }
   return { kind: 'forward', reason: 'no_rules', blocks, otherwise: start + rest }
 }

@@ -108,6 +108,8 @@ export interface ForwardResponse {
         readonly logs?: number | undefined
       }
     | undefined
+  /** A result that the cache has as bytes. It applies only while `json` has not been replaced. */
+  readonly cached?: { readonly json: string; readonly bytes: Uint8Array }
   /** The class of the error, if a node or an upstream has returned one. */
   readonly errorKind?: ErrorKind
   /** The response comes from outside the cluster. */

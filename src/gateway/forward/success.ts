@@ -18,7 +18,19 @@ export function success(call: RpcCall, response: ForwardResponse): Settled {
   const { kind, clientHead, wasIncluded, isMissing, isRetryable: retryLater = false } = response
 
   // `kind` is `result` or `error`. A streamed response brings its own closing brace.
-  const start = `{"jsonrpc":"2.0","id":${call.idText},"${kind}":`
+  const start = startOf(call, kind)
   const json = stream ? concatStreams([[start], stream]) : `${start}${response.json}}`
   return { json, clientHead, wasIncluded, isMissing, retryLater }
+}
+
+/** Like `success`, for a response that goes to the caller unread. A cached result is passed on as the cache's own bytes. */
+export function passOn(call: RpcCall, response: ForwardResponse): Settled {
+  const settled = success(call, response)
+  const { cached, json, kind } = response
+  if (cached?.json !== json || call.notification) return settled
+  return { ...settled, json: [startOf(call, kind), cached.bytes, '}'] }
+}
+
+function startOf({ idText }: RpcCall, kind: ForwardResponse['kind']): string {
+  return `{"jsonrpc":"2.0","id":${idText},"${kind}":`
 }

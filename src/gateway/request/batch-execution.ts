@@ -26,7 +26,7 @@ import { createFilterCallHandler } from '#gateway/filters/filter-methods.ts'
 import type { FilterService } from '#gateway/filters/filters.ts'
 import { CallRoute, type CallRouteDeps } from '#gateway/forward/call-route.ts'
 import { type Call, type Calls, failure, type Settled } from '#gateway/calls/calls.ts'
-import { success } from '#gateway/forward/success.ts'
+import { passOn, success } from '#gateway/forward/success.ts'
 import { asIfWarm, traceWithFetchedState } from '#gateway/forward/cold-calls.ts'
 import type { DevNodeOverride } from '#gateway/forward/dev-node-override.ts'
 import type { ForwardOptions } from '#gateway/forward/forward.ts'
@@ -454,7 +454,7 @@ export class BatchExecution {
     // node's head, such as a read of `pending`, is kept if that is the new head. So record it in
     // `#hasMasterResponse` too, which is never reset.
     if (response.clientHead !== undefined) this.#hasMasterResponse = true
-    return success(call, response)
+    return passOn(call, response)
   }
 
   /** Serves a call at a master: with `send` if it submits a transaction, and otherwise by forwarding it unchanged. */
