@@ -20,7 +20,7 @@ async function outcomeOf(
   const {
     texts: [text = []],
     release,
-  } = await textsOf({ jsons: [stream] }, [{ idText: '1', method } as Call], {
+  } = await textsOf({ jsons: [stream] }, () => [{ idText: '1', method } as Call], {
     quota,
     signal,
     callerKey: 7,
@@ -57,6 +57,6 @@ test('textsOf omits `sent` when errors replace a batch, so a filter does not adv
     callerKey: 'a' as never,
     quota: new Semaphore(1, { fairShare: true }),
   }
-  const { sent } = await textsOf({ jsons: ['[]', broken], sent: assert.fail }, [], collector)
+  const { sent } = await textsOf({ jsons: ['[]', broken], sent: assert.fail }, () => [], collector)
   assert.equal(sent, undefined)
 })

@@ -8,6 +8,7 @@
 import type { Burst } from '#ethereum/chain/block/head-context.ts'
 import { joinParts, type ByteParts, utf8 } from '#base/lib/bytes.ts'
 import { type ByteStream, concatStreams } from '#base/lib/byte-stream.ts'
+import { cacheMarkOf } from '#base/lib/cached-bytes.ts'
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 import type { Semaphore } from '#base/lib/semaphore.ts'
 import type { ResponseText } from './response.ts'
@@ -23,6 +24,8 @@ const INTERRUPTED = retryError('response_interrupted')
 export type SocketResponse =
   | {
       readonly jsons: readonly ResponseText[]
+      /** True if they form an array. The one error that rejects a whole batch does not. */
+      readonly batch?: boolean
       readonly free?: (() => void) | undefined
       /** Call this only after the operating system has accepted the responses for sending. */
       readonly sent?: (() => void) | undefined
@@ -62,33 +65,46 @@ export interface BufferedTexts {
   readonly release?: (() => void) | undefined
 }
 
-/** Buffers each response object. If that fails, every call gets an error instead, and `sent` is omitted. */
-export async function textsOf(
+/**
+ * Buffers each response object, and returns synchronously unless one is streamed. If buffering fails, every call gets an
+ * error instead, and `sent` is omitted.
+ *
+ * @param callsOf called only for such errors
+ */
+export function textsOf(
   response: SocketResponse,
-  calls: readonly Call[],
+  callsOf: () => readonly Call[],
+  context: BufferContext,
+): BufferedTexts | Promise<BufferedTexts> {
+  if ('error' in response) return { texts: errorTexts(callsOf(), response.error) }
+
+  const { jsons, free, sent } = response
+  if (!jsons.every(isBuffered)) return bufferStreams(response, callsOf, context)
+
+  const texts = jsons.map((json) => retained(json, free))
+  free?.()
+  return { texts, sent }
+}
+
+/** Returns a text whose bytes stay valid after `free`, which gives back reusable buffers. A cache's bytes are in none. */
+function retained(json: string | ByteParts, free: (() => void) | undefined): ByteParts {
+  if (typeof json === 'string') return [json]
+  if (free === undefined) return json
+  return json.map((part) => (typeof part === 'string' || cacheMarkOf(part) ? part : new Uint8Array(part)))
+}
+
+async function bufferStreams(
+  { jsons, free, sent }: Exclude<SocketResponse, { error: RpcError }>,
+  callsOf: () => readonly Call[],
   context: BufferContext,
 ): Promise<BufferedTexts> {
-  if ('error' in response) return { texts: errorTexts(calls, response.error) }
-  const { jsons, free, sent } = response
-  const copy = (json: string | ByteParts): ByteParts => {
-    if (typeof json === 'string') return [json]
-    // Copy the bytes only if they are in a reusable buffer, which `free` gives back.
-    return free === undefined ? json : [joinParts(json)]
-  }
-
-  if (jsons.every(isBuffered)) {
-    const texts = jsons.map(copy)
-    free?.()
-    return { texts, sent }
-  }
-
   const held = { bytes: 0 }
   const release = (): void => {
     context.quota.release(context.callerKey, held.bytes)
     free?.()
   }
   const outcomes = await Promise.allSettled(
-    jsons.map(async (json) => (isBuffered(json) ? copy(json) : buffer(json, held, context))),
+    jsons.map(async (json) => (isBuffered(json) ? retained(json, free) : buffer(json, held, context))),
   )
   const texts = outcomes.filter((outcome) => outcome.status === 'fulfilled').map(({ value }) => value)
   const failure = outcomes.find((outcome) => outcome.status === 'rejected')
@@ -100,7 +116,7 @@ export async function textsOf(
   const error = failure.reason instanceof RpcFailure ? failure.reason.error : INTERRUPTED
   // Give a method that is in no table a timeout error, which callers do not retry, because it may have had a
   // side effect.
-  return { texts: calls.flatMap((call) => errorTexts([call], methodOf(call.method) ? error : TIMED_OUT)) }
+  return { texts: callsOf().flatMap((call) => errorTexts([call], methodOf(call.method) ? error : TIMED_OUT)) }
 }
 
 function isBuffered(text: ResponseText): text is string | ByteParts {
@@ -168,9 +184,9 @@ export function bodyOf(calls: readonly Call[], batch: boolean): Uint8Array {
  * there are none.
  */
 export function asMessage(texts: readonly MessageText[], batch: boolean): MessageText {
+  if (texts.length === 1 && !batch) return texts[0] as MessageText
+
   const all =
-    !batch || texts.length === 0
-      ? texts
-      : [...texts.flatMap((text, i) => [[i === 0 ? '[' : ','], text]), [']']]
+    batch && texts.length > 0 ? [...texts.flatMap((text, i) => [[i === 0 ? '[' : ','], text]), [']']] : texts
   return all.every((text): text is ByteParts => !('next' in text)) ? all.flat() : concatStreams(all)
 }

@@ -70,7 +70,7 @@ export function createWebSocketHandler(
   const response: BodyHandler = async (body, { signal, callerKey, waitedMs }) => {
     const responded = await request(body, signal, callerKey, waitedMs)
     if (responded === undefined) return { error: { code: CODE.internal, message: 'internal error' } }
-    return { jsons: responseTexts(responded), free: responded.free }
+    return { batch: responded.batch, jsons: responseTexts(responded), free: responded.free }
   }
 
   const events = createChainEvents(

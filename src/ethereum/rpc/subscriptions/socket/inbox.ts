@@ -37,8 +37,8 @@ const STALL_MS = 1_000
  */
 const IDLE_MS = 1_000
 /**
- * The time after which starting waiting messages yields to the event loop. Nothing else would yield on a
- * replica, which responds synchronously.
+ * The time after which starting waiting messages yields to the event loop. Nothing else would yield if the
+ * handler responds synchronously.
  */
 const SLICE_MS = 10
 /** The memory of a waiting message beyond its bytes. */
@@ -51,11 +51,11 @@ export interface InboxDeps {
   /** Aborted when the connection is lost. */
   readonly signal: AbortSignal
   /**
-   * Handles a message, leaves the gate, and resolves to the size of its response. It must not reject.
+   * Handles a message, leaves the gate, and returns the size of its response. It must not throw or reject.
    *
    * @param entry undefined if the message has timed out at the gate
    */
-  handle(message: Uint8Array, entry: GateEntry | undefined): Promise<number>
+  handle(message: Uint8Array, entry: GateEntry | undefined): number | Promise<number>
   /** Called when the last message has been handled. */
   onIdle(): void
 }
@@ -177,8 +177,9 @@ export class Inbox {
   }
 
   #start(message: Uint8Array, entry: GateEntry | undefined, startMs: number): void {
+    // Count even a message that is handled at once until this turn ends, so that the window bounds the work of one read.
     this.#inFlight++
-    void this.#deps.handle(message, entry).then((responseBytes) => {
+    void Promise.resolve(this.#deps.handle(message, entry)).then((responseBytes) => {
       this.#inFlight--
       this.#respondedMs = this.#deps.clock.nowMs()
 

@@ -6,11 +6,34 @@
  * handler in several parts. It does not wait for preceding reads: if they ran first, a new block could be
  * missed between them and the subscription.
  */
+import { utf8 } from '#base/lib/bytes.ts'
 import type { BodyItem, Call } from '#ethereum/rpc/server/envelope.ts'
 import { errorText } from '#ethereum/rpc/server/errors.ts'
 import { methodOf } from '#ethereum/rpc/methods/method-table.ts'
 import type { SocketResponse } from '#ethereum/rpc/server/response-texts.ts'
 import { isSubscriptionCall, type SubscriptionResponse } from './socket-subscriptions.ts'
+
+const SUBSCRIBE = utf8('subscribe')
+const BACKSLASH = '\\'.charCodeAt(0)
+/** The second letter of `subscribe`, which is rare in requests. */
+const LETTER_U = 'u'.charCodeAt(0)
+
+/**
+ * Returns false if a message has no subscription call, without parsing it. The name of such a call ends in `subscribe`,
+ * unless an escape hides that.
+ */
+export function maySubscribe(message: Uint8Array): boolean {
+  for (let at = 0; at < message.length; at++) {
+    const byte = message[at]
+    if (byte === BACKSLASH || (byte === LETTER_U && isSubscribeAt(message, at - 1))) return true
+  }
+  return false
+}
+
+function isSubscribeAt(message: Uint8Array, at: number): boolean {
+  for (let i = 0; i < SUBSCRIBE.length; i++) if (message[at + i] !== SUBSCRIBE[i]) return false
+  return true
+}
 
 export interface MessageResponses {
   /** For each item, the session's own response, or undefined if the call went to the handler. */

@@ -2,12 +2,14 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import '#test/support/wasm.ts'
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
-import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
+import { type ByteParts, fromUtf8, joinParts, utf8 } from '#base/lib/bytes.ts'
+import { markCached } from '#base/lib/cached-bytes.ts'
 import { createPrng } from '#base/lib/prng.ts'
 import { silent } from '#base/io/logger.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { openScope } from '#base/lib/scope.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
+import { readBody } from '#ethereum/rpc/server/envelope.ts'
 import { errorText, resultText } from '#ethereum/rpc/server/errors.ts'
 import { createGate } from '#ethereum/rpc/server/gate.ts'
 import { createMemoryBudget, FIXED_BUDGET } from '#base/io/memory-budget.ts'
@@ -28,16 +30,16 @@ const block = (number: number): BlockRef => ({
 const call = (id: number, method: string, ...params: unknown[]) => ({ jsonrpc: '2.0', id, method, params })
 const result = (id: number, value: unknown) => ({ jsonrpc: '2.0', id, result: value })
 
-interface Call {
-  readonly id?: number
-  readonly method: string
-}
-
 /** Each method's result is its name. */
 const echo: BodyHandler = (body) => {
-  const read: Call | Call[] = JSON.parse(fromUtf8(body))
-  const calls = [read].flat().filter(({ id }) => id !== undefined)
-  return { jsons: calls.map(({ id, method }) => resultText(String(id), JSON.stringify(method))) }
+  const read = readBody(body)
+  if (read.kind === 'rejected') return { jsons: [read.json] }
+
+  const jsons = read.items.flatMap((item) => {
+    if (item.kind === 'rejected') return [item.json]
+    return item.call.notification ? [] : [resultText(item.call.idText, JSON.stringify(item.call.method))]
+  })
+  return { batch: read.batch, jsons }
 }
 
 const FRONTIER_HEADER = Object.fromEntries(
@@ -114,6 +116,44 @@ test('SocketSession responds to requests and batches, but not to notifications',
   socket.emitMessage([{ jsonrpc: '2.0', method: 'silent' }])
   await settle()
   assert.deepEqual(socket.received, [result(1, 'a'), [result(2, 'b'), result(3, 'c')]])
+  await scope.close()
+})
+
+test('SocketSession sends the response of a synchronous handler at once, without parsing the message', async (t) => {
+  const { open, scope } = rig({ response: () => ({ jsons: [resultText('1', '"a"')] }) })
+  const sent: ByteParts[] = []
+  const socket = Object.assign(open(), { send: (message: ByteParts) => sent.push(message) })
+
+  const parse = t.mock.method(JSON, 'parse')
+  socket.emitMessage(call(1, 'eth_getBlockByNumber', 'latest', true))
+  assert.deepEqual([sent, parse.mock.callCount()], [[[resultText('1', '"a"')]], 0])
+  await scope.close()
+})
+
+test("SocketSession copies the bytes of a reusable buffer, but not a cache's", async () => {
+  const cached = utf8('"cached"')
+  const pooled = utf8('"pooled"')
+  markCached(cached, () => {})
+  const { open, scope } = rig({
+    response: () => ({ batch: true, jsons: [[cached], [pooled]], free: () => pooled.fill(0) }),
+  })
+  const sent: ByteParts[] = []
+  const socket = Object.assign(open(), { send: (message: ByteParts) => sent.push(message) })
+
+  socket.emitMessage([call(1, 'a'), call(2, 'b')])
+  assert.equal(fromUtf8(joinParts(sent.flat())), '["cached","pooled"]')
+  assert.ok(sent.flat().includes(cached))
+  await scope.close()
+})
+
+test('SocketSession finds a subscription call whose name is escaped', async () => {
+  const { open, grow, scope } = rig()
+  const socket = open()
+  socket.emitMessage('{"jsonrpc":"2.0","id":1,"method":"eth_s\\u0075bscribe","params":["newHeads"]}')
+  await settle()
+  const id = idIn(socket.received)
+  await grow()
+  assert.equal(notificationsOf(socket.received, id).length, 1)
   await scope.close()
 })
 
@@ -346,7 +386,11 @@ test('SocketSession loses no event while a slow batch delays the id of its subsc
 })
 
 test('SocketSession still responds to an invalid call when over a limit', async () => {
-  const { open, scope } = rig({ response: () => new Promise(() => {}), callerRequestsMax: 2 })
+  const { open, scope } = rig({
+    response: (body, caller) =>
+      fromUtf8(body).includes('slow') ? new Promise(() => {}) : echo(body, caller),
+    callerRequestsMax: 2,
+  })
   const socket = open()
   socket.emitMessage(call(1, 'slow'))
   socket.emitMessage({ jsonrpc: '2.0', id: 2 })

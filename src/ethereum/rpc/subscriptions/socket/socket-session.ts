@@ -1,13 +1,15 @@
 /**
  * JSON-RPC session on one WebSocket.
  *
- * A message is handled like an HTTP body, with the same limits and errors, and may also subscribe. Messages
+ * A message is handled like an HTTP body, with the same limits and errors, and may also subscribe. Only one that
+ * may do so is parsed here, and any other response is sent at once if the handler returns at once. Messages
  * are processed concurrently, up to the limits on requests in flight (`inbox.ts`). Notifications and long
  * responses are produced at the caller's pace, so that little waits in the socket.
  */
 import type { MemoryBudget } from '#base/io/memory-budget.ts'
 import type { Burst } from '#ethereum/chain/block/head-context.ts'
 import { type ByteParts, sizeOf } from '#base/lib/bytes.ts'
+import { andThen } from '#base/lib/maybe-promise.ts'
 import { Semaphore } from '#base/lib/semaphore.ts'
 import { faultCode, messageOf } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -23,8 +25,12 @@ import {
   type BodyHandler,
   asMessage,
   bodyOf,
+  type BufferContext,
+  type BufferedTexts,
+  callsIn,
   type MessageText,
   rejectionTexts,
+  type SocketResponse,
   textsOf,
 } from '#ethereum/rpc/server/response-texts.ts'
 import type { Backpressure } from '#ethereum/rpc/subscriptions/broadcast.ts'
@@ -33,7 +39,7 @@ import type { CloseReason, EventMetrics } from '#ethereum/rpc/subscriptions/metr
 import type { ForwardLists } from '#ethereum/rpc/pass-through/table.ts'
 import type { ClientSubscriptions, PendingEvents } from '#ethereum/rpc/subscriptions/pending-events.ts'
 import { Inbox } from './inbox.ts'
-import { runMessage } from './message-order.ts'
+import { maySubscribe, runMessage } from './message-order.ts'
 import { SocketSubscriptions } from './socket-subscriptions.ts'
 import type { RpcSettings } from '#ethereum/rpc/server/settings.ts'
 
@@ -49,6 +55,7 @@ const NOTIFIED_BYTES_MAX = 32 * 1024
  * its response is written.
  */
 const UNREAD_BYTES_MAX = 4 * 1024 * 1024
+const NO_IDS: readonly string[] = []
 const PARSE_ERROR = errorText('null', { code: CODE.parse, message: 'parse error' })
 
 /**
@@ -120,6 +127,7 @@ export function sessionDeps(deps: SocketDeps): SessionDeps {
   }
 }
 
+type Caller = Parameters<BodyHandler>[1] & BufferContext
 type Calls = Extract<Body, { kind: 'calls' }>
 
 /** A response that has been handed to the socket. */
@@ -131,6 +139,8 @@ interface SentResponse {
   /** Frees that memory. */
   readonly release: (() => void) | undefined
 }
+
+type MaybeSent = SentResponse | undefined
 
 export class SocketSession {
   readonly #socket: ServedWebSocket
@@ -189,7 +199,7 @@ export class SocketSession {
       clock: deps.clock,
       signal: this.#disconnected.signal,
       handle: (message, entry) =>
-        this.#onMessage(message, entry ?? TIMED_OUT).then((sent) => finish(sent, entry)),
+        andThen(this.#onMessage(message, entry ?? TIMED_OUT), (sent) => finish(sent, entry)),
       onIdle: () => this.#endIfDrained(),
     })
 
@@ -214,44 +224,78 @@ export class SocketSession {
    * Handles a message, and returns the response that its calls have produced, if they ran. `entry` is the
    * message's admission, or else the error with which all its calls fail.
    */
-  async #onMessage(message: Uint8Array, entry: GateEntry | RpcError): Promise<SentResponse | undefined> {
+  #onMessage(message: Uint8Array, entry: GateEntry | RpcError): MaybeSent | Promise<MaybeSent> {
     try {
       this.#confirm()
       const bytes = this.#deps.rewrite?.(message) ?? message
-      const body = readBody(bytes, this.#deps.settings().batchRequestLimit)
-
-      if (body.kind === 'rejected') {
-        this.#send([body.json])
-        if (body.json === PARSE_ERROR) this.#close('malformed')
-        return undefined
-      }
-      if ('code' in entry) {
-        this.#send(asMessage(rejectionTexts(body.items, entry), body.batch))
-        return undefined
-      }
-
-      return await this.#handle(body, bytes, entry)
+      const sent =
+        'code' in entry || maySubscribe(bytes) ? this.#parse(bytes, entry) : this.#pass(bytes, entry)
+      return sent instanceof Promise ? sent.catch((error: unknown) => this.#fail(error)) : sent
     } catch (error) {
-      this.#deps.log.error('a request over a WebSocket failed', {
-        error: messageOf(error),
-        code: faultCode(error),
-      })
-      this.#close('failed') // otherwise the caller would wait for a response forever
-      return undefined
+      return this.#fail(error)
     }
+  }
+
+  #fail(error: unknown): undefined {
+    this.#deps.log.error('a request over a WebSocket failed', {
+      error: messageOf(error),
+      code: faultCode(error),
+    })
+    this.#close('failed') // otherwise the caller would wait for a response forever
+  }
+
+  /** Passes a message without subscription calls to the handler, and sends the response. */
+  #pass(bytes: Uint8Array, entry: GateEntry): MaybeSent | Promise<MaybeSent> {
+    const caller = this.#callerOf(entry)
+    return andThen(this.#deps.handle(bytes, caller), (response) => this.#respond(bytes, response, caller))
+  }
+
+  #respond(bytes: Uint8Array, response: SocketResponse, caller: Caller): MaybeSent | Promise<MaybeSent> {
+    if ('error' in response) return this.#reject(this.#read(bytes), response.error)
+
+    const { batch = false, jsons } = response
+    if (!batch && jsons[0] === PARSE_ERROR) return this.#rejectWhole(PARSE_ERROR)
+
+    const callsOf = (): Call[] => {
+      const body = this.#read(bytes)
+      return body.kind === 'calls' ? callsIn(body.items) : []
+    }
+    return andThen(textsOf(response, callsOf, caller), (texts) => this.#sendTexts(texts, batch, NO_IDS))
+  }
+
+  #parse(bytes: Uint8Array, entry: GateEntry | RpcError): Promise<SentResponse> | undefined {
+    const body = this.#read(bytes)
+    if ('code' in entry) return this.#reject(body, entry)
+    if (body.kind === 'rejected') return this.#rejectWhole(body.json)
+    return this.#handle(body, bytes, this.#callerOf(entry))
+  }
+
+  #read(bytes: Uint8Array): Body {
+    return readBody(bytes, this.#deps.settings().batchRequestLimit)
+  }
+
+  /** Responds to each call of a message with `error`, unless the whole message is invalid. */
+  #reject(body: Body, error: RpcError): undefined {
+    if (body.kind === 'rejected') this.#rejectWhole(body.json)
+    else this.#send(asMessage(rejectionTexts(body.items, error), body.batch))
+  }
+
+  #rejectWhole(json: string): undefined {
+    this.#send([json])
+    if (json === PARSE_ERROR) this.#close('malformed')
+  }
+
+  #callerOf({ waitedMs }: GateEntry): Caller {
+    const { signal } = this.#disconnected
+    const { callerKey } = this.#gate
+    return { waitedMs, signal, callerKey, burst: this.#currentBurst(), quota: this.#deps.bufferQuota }
   }
 
   /**
    * Runs the calls of a message, and sends the response. The session serves calls about subscriptions itself
    * (`own`), and passes the `others` to the handler.
    */
-  async #handle({ batch, items }: Calls, bytes: Uint8Array, { waitedMs }: GateEntry): Promise<SentResponse> {
-    const caller = {
-      waitedMs,
-      signal: this.#disconnected.signal,
-      callerKey: this.#gate.callerKey,
-      burst: this.#currentBurst(),
-    }
+  async #handle({ batch, items }: Calls, bytes: Uint8Array, caller: Caller): Promise<SentResponse> {
     const { own, others, response } = await runMessage(items, {
       subscription: (call) => this.#subscriptions.handle(call),
       others: (calls) =>
@@ -259,10 +303,7 @@ export class SocketSession {
     })
 
     const newIds = own.flatMap((response) => response?.newId ?? [])
-    const { texts, sent, release } = await textsOf(response, others, {
-      ...caller,
-      quota: this.#deps.bufferQuota,
-    })
+    const { texts, sent, release } = await textsOf(response, () => others, caller)
 
     // Merge the session's own responses with those of the handler, in the order of the calls.
     const joined = items.flatMap((item, i): readonly MessageText[] => {
@@ -271,8 +312,17 @@ export class SocketSession {
       return item.kind === 'call' && item.call.notification ? [] : texts.splice(0, 1)
     })
 
-    for (const text of joined) this.#deps.metrics.countRetry(text)
-    const message = asMessage(joined, batch)
+    return this.#sendTexts({ texts: joined, sent, release }, batch, newIds)
+  }
+
+  /** Sends the response objects of one message. @param newIds the subscriptions that the message has opened */
+  #sendTexts(
+    { texts, sent, release }: BufferedTexts,
+    batch: boolean,
+    newIds: readonly string[],
+  ): SentResponse {
+    for (const text of texts) this.#deps.metrics.countRetry(text)
+    const message = asMessage(texts, batch)
     this.#send(message)
     const flushed = this.#socket.flushed()
 
@@ -281,7 +331,8 @@ export class SocketSession {
     if (sent !== undefined) this.#sent.push(sent)
     this.#confirm()
 
-    const mustWait = release !== undefined || this.#socket.unreadBytes() > UNREAD_BYTES_MAX
+    const mustWait =
+      release !== undefined || (flushed !== undefined && this.#socket.unreadBytes() > UNREAD_BYTES_MAX)
     const size = 'next' in message ? Number.POSITIVE_INFINITY : sizeOf(message)
     return { bytes: size, flushed: mustWait ? flushed : undefined, release }
   }
@@ -302,7 +353,7 @@ export class SocketSession {
       const caller = { signal, callerKey: this.#gate.callerKey, waitedMs: entry.waitedMs }
       const response = await this.#deps.handle(body, caller)
       const context = { ...caller, quota: this.#deps.bufferQuota }
-      const { texts, release } = await textsOf(response, [call], context)
+      const { texts, release } = await textsOf(response, () => [call], context)
       release?.()
       return asMessage(texts, false)
     } finally {
@@ -404,13 +455,14 @@ export class SocketSession {
  * response keeps its slot meanwhile, because it is still being produced. If the others did, a caller that waits for a
  * response on another connection before it reads this one would never get it.
  */
-async function finish(response: SentResponse | undefined, entry: GateEntry | undefined): Promise<number> {
-  const { bytes = 0, flushed, release } = response ?? {}
+function finish(response: MaybeSent, entry: GateEntry | undefined): number | Promise<number> {
+  const bytes = response?.bytes ?? 0
   const isStreamed = bytes === Number.POSITIVE_INFINITY
   if (!isStreamed) entry?.leave()
 
-  if (flushed !== undefined) await flushed
-  release?.()
-  if (isStreamed) entry?.leave()
-  return bytes
+  return andThen(response?.flushed, () => {
+    response?.release?.()
+    if (isStreamed) entry?.leave()
+    return bytes
+  })
 }
