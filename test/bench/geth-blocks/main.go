@@ -87,7 +87,7 @@ func (r *record) run() {
 	statedb, err := state.NewWithReader(types.EmptyRootHash, database, r)
 	must(err)
 	config := vm.Config{DisableParallelExecution: true}
-	result, err := core.NewStateProcessor(r).Process(context.Background(), r.block, statedb, nil, nil, config, nil)
+	result, err := core.NewStateProcessor(r).Process(context.Background(), r.block, statedb, nil, nil, config, nil, nil)
 	must(err)
 	must(statedb.Error())
 	if result.GasUsed != r.block.GasUsed() {
