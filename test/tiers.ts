@@ -97,6 +97,7 @@ export const LONG_FILES: readonly string[] = [
   // It restarts a replica many times.
   'test/e2e/store/damage.e2e.test.ts',
   // Tests of benchmarks and other development tools.
+  'test/bench/load.e2e.test.ts',
   'test/bench/scale/scale.e2e.test.ts',
   'test/bench/workload/workload.e2e.test.ts',
   'test/chaos/hosts/network.e2e.test.ts',

@@ -2,6 +2,7 @@
  * `npm run bench -- NAME [--quick] [--json] [--flag value …]`: runs test/bench/NAME.bench.ts and prints its
  * results. --json adds a last line of JSON.
  */
+import './lib/find-test-data.ts'
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Bench, BenchRow } from '#test/bench/bench.ts'

@@ -15,7 +15,7 @@ export interface BenchRow {
 }
 
 export interface BenchOptions {
-  /** True for a short run: at most 40 s, or a few minutes for `workload`, `cold`, `proxies`, `portable`, `reth` and `elastic`. */
+  /** True for a short run: at most 40 s, twelve minutes for `workload`, or a few for `cold`, `proxies`, `portable`, `reth` and `elastic`. */
   readonly quick: boolean
   /** Values of the benchmark's own flags. */
   readonly flags: Readonly<Record<string, string>>

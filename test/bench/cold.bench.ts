@@ -19,7 +19,7 @@ import { SlowDisk } from './cold/slow-disk.ts'
 import { measureSync } from './cold/sync.ts'
 import { openBed } from './workload/bed.ts'
 import { createRunDir } from './workload/run-dir.ts'
-import { bundleCheckout } from './workload/serving.ts'
+import { bundleCheckout } from './workload/other-checkout.ts'
 
 const CALLS = Object.keys(BURSTS) as Burst[]
 const PARTS = [...CALLS, 'master', 'sync']

@@ -17,12 +17,13 @@ import { median } from './load.ts'
 import { openBed, startNode } from './workload/bed.ts'
 import { compareResponses, type ServerResponse } from './workload/compare.ts'
 import { sendAll, sendEvenly, type Server } from './workload/cpu.ts'
-import { Deployment, pidOf } from './workload/deployment.ts'
+import { Deployment, pidsOf } from './workload/deployment.ts'
 import { startCpuMeter, untilIdle } from './workload/meter.ts'
 import { drawRequests } from './workload/requests.ts'
+import { targetsOf } from './workload/rig.ts'
 import { ratioOf } from './workload/rounds.ts'
 import { createRunDir } from './workload/run-dir.ts'
-import { MIX, targetsOf, warmUp } from './workload/serving.ts'
+import { MIX, warmUp } from './workload/serving.ts'
 
 const RATES = [0, 20, 50, 100, 200, 400]
 /** A round has one block, as a slot of mainnet does. */
@@ -97,7 +98,7 @@ async function setUp(runDir: string, stack: AsyncDisposableStack, log: (line: st
   const drover: Server = {
     server: 'replica + gateway',
     url: gateway.url,
-    pids: [pidOf(gateway), pidOf(replica)],
+    pids: pidsOf({ replica, gateway }),
   }
   const metered = [geth, { server: 'whole cluster', pids: deployment.pids }, drover]
   const from = { prng: createPrng('requests'), targets: await targetsOf(deployment, bed, RECENT_BLOCKS) }

@@ -13,12 +13,14 @@ import type { Bench } from './bench.ts'
 import { median } from './load.ts'
 import { openBed } from './workload/bed.ts'
 import { measureCpu } from './workload/cpu.ts'
-import { Deployment, pidOf } from './workload/deployment.ts'
+import { Deployment, pidsOf } from './workload/deployment.ts'
 import { followBlock, subscribe } from './workload/heads.ts'
+import { bundleCheckout } from './workload/other-checkout.ts'
 import { drawRequests, needsHistory } from './workload/requests.ts'
+import { targetsOf } from './workload/rig.ts'
 import { ratioOf, takeTurns } from './workload/rounds.ts'
 import { createRunDir } from './workload/run-dir.ts'
-import { bundleCheckout, MIX, targetsOf } from './workload/serving.ts'
+import { MIX } from './workload/serving.ts'
 
 const PLANS = {
   quick: { warmUpBlocks: 6, blocks: 4, scale: 0.5 },
@@ -55,7 +57,7 @@ export const bench: Bench = {
       const urls = [deployment.nodeWebSocket, gateway.url.replace('http', 'ws')]
       const sockets = await Promise.all(urls.map((url) => subscribe(url, stack)))
       const follow = () => followBlock(deployment, master, sockets)
-      return { server, url: gateway.url, pids: [pidOf(gateway), pidOf(replica)] as const, deployment, follow }
+      return { server, url: gateway.url, pids: pidsOf({ replica, gateway }), deployment, follow }
     }
     log('attaching two clusters')
     const sides = await Promise.all([start('other', other), start('this')])

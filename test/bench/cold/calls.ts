@@ -10,7 +10,7 @@ import { createPrng } from '#base/lib/prng.ts'
 import type { BenchRow } from '#test/bench/bench.ts'
 import { median } from '#test/bench/load.ts'
 import { compareResponses, type ServerResponse } from '#test/bench/workload/compare.ts'
-import { metricOf, pidOf } from '#test/bench/workload/deployment.ts'
+import { metricOf, pidsOf } from '#test/bench/workload/deployment.ts'
 import { startCpuMeter, untilIdle } from '#test/bench/workload/meter.ts'
 import { drawRequests, type Load } from '#test/bench/workload/requests.ts'
 import { ratioOf, takeTurns } from '#test/bench/workload/rounds.ts'
@@ -115,7 +115,7 @@ async function startCluster(rig: Rig & Checkout, stack: AsyncDisposableStack): P
     return {
       server: rig.server,
       url: servers.gateway.url,
-      pids: [servers.gateway, servers.replica].map(pidOf),
+      pids: pidsOf(servers),
     }
   }
 }

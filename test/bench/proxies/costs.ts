@@ -8,7 +8,7 @@ import { runTurn } from '#test/bench/workload/cpu.ts'
 import { startCpuMeter, untilIdle } from '#test/bench/workload/meter.ts'
 import { drawRequests } from '#test/bench/workload/requests.ts'
 import { takeTurns } from '#test/bench/workload/rounds.ts'
-import { targetsOf } from '#test/bench/workload/serving.ts'
+import { targetsOf } from '#test/bench/workload/rig.ts'
 import { type Chain, headOf, untilAt } from './chain.ts'
 import type { Setup } from './setup.ts'
 

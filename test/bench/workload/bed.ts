@@ -19,8 +19,8 @@ import {
 } from 'node:fs'
 import { join } from 'node:path'
 import type { Hex } from '#base/lib/bytes.ts'
-import { type BuiltBlock, Devnet } from '#test/e2e/geth/devnet.ts'
-import type { GethNode } from '#test/e2e/geth/node.ts'
+import { type BuiltBlock, Devnet, type DevnetFork, genesisJson } from '#test/e2e/geth/devnet.ts'
+import type { GethNode, Json } from '#test/e2e/geth/node.ts'
 import { gethVersionOf } from '#test/support/geth-version.ts'
 import { GETH, WORKLOAD_BEDS } from '#test/support/prerequisites.ts'
 import { fetchArtifacts, PACKAGES } from './artifacts.ts'
@@ -33,65 +33,115 @@ import type { World } from './world.ts'
 /** Raise it with every change to the code that builds a bed. */
 const RECIPE_VERSION = 1
 
-const SIZES = {
-  quick: { holders: 50_000, fullBlocks: 224 },
-  full: { holders: 750_000, fullBlocks: 288 },
+interface Size {
+  readonly holders: number
+  readonly lightBlocks: number
+  readonly fullBlocks: number
+  /** Activates after the contracts have been deployed. */
+  readonly fork?: 'amsterdam'
 }
 
-export interface Bed extends World {
+const SIZES = {
+  quick: { holders: 50_000, lightBlocks: WIDE_BLOCKS, fullBlocks: 224 },
+  full: { holders: 750_000, lightBlocks: WIDE_BLOCKS, fullBlocks: 288 },
+  amsterdam: { holders: 50_000, lightBlocks: 1, fullBlocks: 96, fork: 'amsterdam' },
+} satisfies Record<string, Size>
+
+/** The time from genesis to a bed's fork, which is long enough for the blocks that deploy the contracts. */
+const FORK_DELAY_SECONDS = 10_000
+/** From Amsterdam on, a payment to a new account pays for its state (EIP-8037). */
+const AMSTERDAM_TRAFFIC = { gas: 1_000_000n }
+
+/** What a deployment needs of a bed. */
+export interface Chain {
   /** Has `genesis.json`, and geth's data directory `node0`. */
   readonly dir: string
+  /** The blocks that follow the head of the data directory. */
+  readonly nextBlocks: readonly BuiltBlock[]
+  /** The fork of those blocks, unless it is the devnet's default. */
+  readonly fork?: DevnetFork | undefined
+}
+
+export interface Bed extends World, Chain {
   /** The number of accounts and slots at genesis. */
   readonly leaves: number
   readonly pools: readonly Hex[]
-  /** The full blocks that follow the head of the data directory. */
-  readonly nextBlocks: readonly BuiltBlock[]
 }
 
 /** Returns the bed of a size, and builds it first if necessary. */
-export async function openBed(size: keyof typeof SIZES, log: (line: string) => void): Promise<Bed> {
-  const inputs = hash('sha256', JSON.stringify([SIZES[size], WIDE_BLOCKS, PACKAGES, gethVersionOf(GETH)]))
-  const dir = join(WORKLOAD_BEDS, `${size}-v${RECIPE_VERSION}-${inputs.slice(0, 8)}`)
+export function openBed(name: keyof typeof SIZES, log: (line: string) => void): Promise<Bed> {
+  const size: Size = SIZES[name]
+  const { lightBlocks, ...rest } = size
+  const recipe = { name: `${name}-v${RECIPE_VERSION}`, inputs: [rest, lightBlocks, PACKAGES] }
+  return keepBed<Bed>(recipe, log, (result, scratch) => build(size, { result, scratch }, log))
+}
+
+/**
+ * Returns the bed of a recipe and of this release of geth, and builds it first if necessary.
+ *
+ * @param build saves a database in `result`, leaves its `genesis.json` in `scratch`, and returns the bed's fields
+ */
+export async function keepBed<T extends Chain>(
+  { name, inputs }: { readonly name: string; readonly inputs: readonly unknown[] },
+  log: (line: string) => void,
+  build: (result: string, scratch: string) => Promise<Omit<T, 'dir'>>,
+): Promise<T> {
+  const digest = hash('sha256', JSON.stringify([...inputs, gethVersionOf(GETH)]))
+  const dir = join(WORKLOAD_BEDS, `${name}-${digest.slice(0, 8)}`)
   if (!existsSync(dir)) log(`the test bed is built once, which takes some minutes, and kept in ${dir}`)
-  await keep(dir, (result, scratch) => build(SIZES[size], { result, scratch }, log))
+
+  await keep(dir, async (result, scratch) => {
+    writeFileSync(join(result, 'bed.json'), JSON.stringify(await build(result, scratch)))
+    renameSync(join(scratch, 'genesis.json'), join(result, 'genesis.json'))
+  })
   return { ...JSON.parse(readFileSync(join(dir, 'bed.json'), 'utf8')), dir }
 }
 
 /** Starts a geth with default settings on a copy of the bed, in the empty directory `dir`. */
 export async function startNode(
-  bed: Pick<Bed, 'dir'>,
+  bed: Pick<Chain, 'dir' | 'fork'>,
   dir: string,
   args: readonly string[],
 ): Promise<{ net: Devnet; node: GethNode }> {
   copyDatabase(join(bed.dir, 'node0'), join(dir, 'node0'))
   const net = Devnet.open(dir)
+  net.fork = bed.fork ?? net.fork
   return { net, node: await addNode(net, args) }
 }
 
 async function build(
-  size: (typeof SIZES)['full'],
+  size: Size,
   { result, scratch }: { readonly result: string; readonly scratch: string },
   log: (line: string) => void,
-): Promise<void> {
+): Promise<Omit<Bed, 'dir'>> {
   log(`fetching ${PACKAGES.join(', ')}`)
   const artifacts = await fetchArtifacts(join(scratch, 'packages'))
   const chain = new ChainBuilder(size.holders)
   const net = Devnet.open(scratch)
-  const leaves = await writeGenesis(net.genesisFile, { world: chain.world, artifacts })
+  const { fork } = size
+  const genesis = genesisJson({}, fork)
+  const forkTime = Number(genesis['timestamp']) + FORK_DELAY_SECONDS
+  if (fork) genesis['config'] = { ...(genesis['config'] as Json), [`${fork}Time`]: forkTime }
+  const leaves = await writeGenesis(net.genesisFile, { world: chain.world, artifacts }, genesis)
+
   log(`initialising geth with ${leaves} accounts and slots`)
   const node = await addNode(net, ['--ipcdisable'])
   try {
     const pools = await chain.deploy(net, artifacts)
-    log(`producing ${WIDE_BLOCKS} light blocks`)
-    for (let i = 1; i < WIDE_BLOCKS; i++) await chain.produceLight(net)
-    await saveDatabase(net, await chain.produceLight(net), result)
+    log(`producing ${size.lightBlocks} light blocks`)
+    for (let i = 1; i < size.lightBlocks; i++) await chain.produceLight(net)
+    let head = await chain.produceLight(net)
+    if (fork) {
+      net.fork = fork
+      head = await net.produce({ timestamp: forkTime })
+    }
+    await saveDatabase(net, head, result)
 
     log(`producing ${size.fullBlocks} full blocks`)
     const nextBlocks: BuiltBlock[] = []
-    for (let i = 0; i < size.fullBlocks; i++) nextBlocks.push(await chain.produceFull(net))
-    const bed: Omit<Bed, 'dir'> = { ...chain.world, leaves, pools, nextBlocks }
-    writeFileSync(join(result, 'bed.json'), JSON.stringify(bed))
-    renameSync(net.genesisFile, join(result, 'genesis.json'))
+    for (let i = 0; i < size.fullBlocks; i++)
+      nextBlocks.push(await chain.produceFull(net, fork && AMSTERDAM_TRAFFIC))
+    return { ...chain.world, leaves, pools, nextBlocks, fork }
   } finally {
     await node.stop('SIGKILL')
   }

@@ -114,8 +114,8 @@ export class ChainBuilder {
   }
 
   /** Produces a block of 200 transactions, with about 17 M gas and 500 logs. */
-  async produceFull(net: Devnet): Promise<BuiltBlock> {
-    return produce(net, await this.signTraffic(200))
+  async produceFull(net: Devnet, overrides: TransactionRequest = {}): Promise<BuiltBlock> {
+    return produce(net, await this.signTraffic(200, overrides))
   }
 
   /** Signs the transactions of the next block. `overrides` apply to each of them. */

@@ -11,6 +11,8 @@ import { startCpuMeter, untilIdle, watchMemory } from './meter.ts'
 import { ratioOf, RoundRepeater, takeTurns } from './rounds.ts'
 
 const IN_FLIGHT_MAX = 64
+/** After a process's general warm-up, V8 has compiled the code for one kind of request within this CPU time. */
+const WARM_UP = { cpuMs: 2_000, connections: 8 }
 
 export interface Server extends Pick<ServerResponse, 'server' | 'mayDiffer'> {
   readonly url: string
@@ -36,7 +38,7 @@ export interface CpuPlan {
 export interface CpuResult {
   /** Its ratio is to geth. */
   readonly row: BenchRow & { readonly ratio: number }
-  /** For each round, the CPU time of a request, and the peak memory of the last process. */
+  /** For each round, the CPU time of a request, and the peak memory of all processes. */
   readonly us: readonly number[]
   readonly peaksMb: readonly number[]
 }
@@ -101,7 +103,7 @@ export async function measureCpu(servers: readonly Server[], plan: CpuPlan): Pro
 /** Sends the requests to one server, and measures its processes until they are idle. */
 export async function runTurn(server: Server, bodies: readonly string[], connections: number): Promise<Turn> {
   const { pids } = server
-  using memory = watchMemory(pids.at(-1) as number)
+  using memory = watchMemory(pids)
   const cpuMs = startCpuMeter(pids)
   const responses = await sendAll(server, bodies, connections)
   // A collection that the requests began is part of their cost.
@@ -122,6 +124,20 @@ export async function sendAll(
   }
   await Promise.all(Array.from({ length: connections }, connection))
   return responses
+}
+
+/** Sends new requests of one kind to each server, until their cost has settled. */
+export async function sendUntilWarm(
+  servers: readonly Server[],
+  draw: () => readonly string[],
+  cpuMs = WARM_UP.cpuMs,
+): Promise<void> {
+  const meters = servers.map(({ pids }) => startCpuMeter(pids))
+  // All servers get the same requests, so that their caches have the same contents.
+  while (meters.some((usedMs) => usedMs() < cpuMs)) {
+    const bodies = draw()
+    await Promise.all(servers.map((server) => sendAll(server, bodies, WARM_UP.connections)))
+  }
 }
 
 /** Sends each request to all servers, at even intervals until `endMs`. */

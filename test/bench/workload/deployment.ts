@@ -14,7 +14,7 @@ import { localSecretVariables } from '#test/support/local-secret.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { untilLinked } from '#test/support/wait-for-links.ts'
-import { type Bed, startNode } from './bed.ts'
+import { type Chain, startNode } from './bed.ts'
 import { checkFrames } from './compare.ts'
 import { FrameReader } from './frame-reader.ts'
 import { environmentFor, INCOMPATIBLE, stateSyncFlag } from './other-checkout.ts'
@@ -50,12 +50,12 @@ export class Deployment {
   /** The blocks that have been imported on top of the bed. */
   readonly blocks: BuiltBlock[] = []
   readonly masters: Member[] = []
-  readonly #bed: Bed
+  readonly #bed: Chain
   readonly #net: Devnet
   readonly #members: Member[] = []
   #project: string | undefined
 
-  private constructor(path: Path, bed: Bed, geth: { net: Devnet; node: GethNode; webSocket: string }) {
+  private constructor(path: Path, bed: Chain, geth: { net: Devnet; node: GethNode; webSocket: string }) {
     this.path = path
     this.#bed = bed
     this.#net = geth.net
@@ -70,7 +70,7 @@ export class Deployment {
       bed,
       runDir,
       project,
-    }: { readonly bed: Bed; readonly runDir: string; readonly project?: string | undefined },
+    }: { readonly bed: Chain; readonly runDir: string; readonly project?: string | undefined },
     stack: AsyncDisposableStack,
   ): Promise<Deployment> {
     const dir = join(runDir, path)
@@ -229,6 +229,16 @@ export class Deployment {
     })
   }
 
+  /** Imports and announces the bed's next `count` blocks, one by one, and returns them. */
+  async advance(count: number): Promise<BuiltBlock[]> {
+    const blocks: BuiltBlock[] = []
+    while (blocks.length < count) {
+      blocks.push(await this.importNext())
+      await this.announce()
+    }
+    return blocks
+  }
+
   /** Makes an empty block the node's head, after which the bed's next blocks no longer fit. */
   async produceEmpty(): Promise<void> {
     await this.#net.produce()
@@ -246,8 +256,11 @@ export class Deployment {
 
   /** Reads the members' stores into memory. A kernel may evict idle pages even while memory is free. */
   readStores(): void {
+    const files = globSync(join(this.#net.dir, '**', 'data.mdb'))
+    assert.ok(files.length > 0, `there is no store in ${this.#net.dir}`)
+
     // The files are sparse, so read only as many bytes as are allocated.
-    for (const file of globSync(join(this.#net.dir, '*', 'data.mdb')))
+    for (const file of files)
       execFileSync('head', ['-c', String(512 * statSync(file).blocks), file], { stdio: 'ignore' })
   }
 
@@ -320,20 +333,20 @@ export function pidOf({ process }: Member): number {
   return process.pid as number
 }
 
+/** Returns the processes that serve a request, beginning with the one that receives it. */
+export function pidsOf({ gateway, replica }: Servers): [number, ...number[]] {
+  return gateway.process === replica.process ? [pidOf(gateway)] : [pidOf(gateway), pidOf(replica)]
+}
+
 /**
- * Returns the value of a series.
+ * Returns the value of a series, such as `name{label="value"}`.
  *
  * @throws if the member does not export it
  */
-export async function metricOf(member: Member, name: string): Promise<number> {
-  return (await findMetric(member, name)) ?? assert.fail(`${member.id} has no metric ${name}`)
-}
-
-/** Returns the value of a series, such as `name{label="value"}`, if the member exports it. */
-export async function findMetric({ url }: Member, series: string): Promise<number | undefined> {
+export async function metricOf({ id, url }: Member, series: string): Promise<number> {
   const text = await (await fetch(`${url}/metrics`)).text()
   const line = text.split('\n').find((line) => line.startsWith(`${series} `))
-  return line === undefined ? undefined : Number(line.slice(series.length))
+  return Number(line?.slice(series.length) ?? assert.fail(`${id} has no metric ${series}`))
 }
 
 /** Polls `isDone`, which may throw meanwhile. Fails with the member's log if the member exits or takes too long. */

@@ -41,7 +41,7 @@ interface Follower {
 export async function measureHeads(
   deployments: readonly [witness: Deployment, local: Deployment],
   plan: HeadsPlan,
-): Promise<{ rows: BenchRow[]; headDelay: number; nodeCost: number }> {
+): Promise<BenchRow[]> {
   await using stack = new AsyncDisposableStack()
   plan.log('attaching two clusters')
   const followers = await Promise.all(deployments.map((deployment) => attach(deployment, stack)))
@@ -69,16 +69,15 @@ export async function measureHeads(
   const withOne = await inRounds('head delay', plan.delayBlocks)
   for (const deployment of deployments) await deployment.checkFeed(deployment.blocks)
 
-  const compare = (what: string, rounds: Sample[][][], figure: (samples: Sample[]) => number) => {
+  const compare = (what: string, rounds: Sample[][][], figure: (samples: Sample[]) => number): BenchRow[] => {
     const [witness = [], local = []] = followers.map((_, path) =>
       rounds.map((round) => figure(round[path] as Sample[])),
     )
     const { ratio, range } = ratioOf(local, witness)
-    const rows: BenchRow[] = [
+    return [
       { what, server: 'witness', ms: median(witness) },
       { what, server: 'local', ms: median(local), ratio, range },
     ]
-    return { ratio, rows }
   }
   const mean = (field: keyof Sample) => (samples: Sample[]) =>
     samples.reduce((sum, sample) => sum + sample[field], 0) / samples.length
@@ -87,11 +86,7 @@ export async function measureHeads(
   )
   const nodeCost = compare("node's CPU per block, two masters", withTwo, mean('nodeCpuMs'))
   const masterCost = compare("master's CPU per block", withOne, mean('masterCpuMs'))
-  return {
-    rows: [...delay.rows, ...nodeCost.rows, ...masterCost.rows],
-    headDelay: delay.ratio,
-    nodeCost: nodeCost.ratio,
-  }
+  return [...delay, ...nodeCost, ...masterCost]
 }
 
 async function attach(deployment: Deployment, stack: AsyncDisposableStack): Promise<Follower> {

@@ -33,12 +33,16 @@ export async function untilIdle(pids: readonly number[], waitMsMax = 5_000): Pro
   }
 }
 
-/** Samples a process's anonymous memory, which excludes the store's mapped pages, until it is disposed. */
-export function watchMemory(pid: number): Disposable & { peakMb(): number } {
+/** Samples the anonymous memory of the processes, which excludes a store's mapped pages, until it is disposed. */
+export function watchMemory(pids: readonly number[]): Disposable & { peakMb(): number } {
   let peakKb = 0
+  const kbOf = (pid: number): number =>
+    Number(/RssAnon:\s*(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1])
   const sample = (): void => {
-    const status = readFileSync(`/proc/${pid}/status`, 'utf8')
-    peakKb = Math.max(peakKb, Number(/RssAnon:\s*(\d+)/.exec(status)?.[1]))
+    peakKb = Math.max(
+      peakKb,
+      pids.reduce((sum, pid) => sum + kbOf(pid), 0),
+    )
   }
   sample()
   const timer = setInterval(sample, MEMORY_SAMPLE_MS)

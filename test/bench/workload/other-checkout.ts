@@ -1,11 +1,29 @@
-/** Adapts a command to another checkout, whose options may differ. Its CLI reference lists them. */
-import { existsSync, readFileSync } from 'node:fs'
-import { join } from 'node:path'
+/** Bundles another checkout, and adapts a command to its options, which its CLI reference lists. */
+import { execFileSync } from 'node:child_process'
+import { cpSync, existsSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
+import { basename, join, resolve } from 'node:path'
 import * as ownVersions from '#cluster/net/versions.ts'
 
 /** What a process logs about a peer or a feed of a release that it cannot work with. It would retry forever. */
 export const INCOMPATIBLE =
   /upgrade the older one|of a compatible release|malformed link message|a record has schema/
+
+const NOT_COPIED = ['.git', '.peers', 'dist', 'node_modules', 'target']
+
+/**
+ * Builds another checkout's bundle in the new directory `dir`, and returns that directory. Run from its
+ * sources, the checkout would use more memory than its release does.
+ */
+export function bundleCheckout(checkout: string, dir: string): string {
+  cpSync(checkout, dir, {
+    recursive: true,
+    filter: (path) => path === checkout || !NOT_COPIED.includes(basename(path)),
+  })
+  symlinkSync(resolve(checkout, 'node_modules'), join(dir, 'node_modules'))
+  execFileSync(process.execPath, [join(dir, 'tools', 'release', 'bundle.ts')], { stdio: 'pipe' })
+  rmSync(join(dir, 'src', 'cli', 'main.ts')) // without it, DroverProcess starts the bundle
+  return dir
+}
 
 /** Lists the formats of which the checkout and this one have no version in common. */
 export async function incompatibleFormats(project: string): Promise<string[]> {

@@ -51,7 +51,7 @@ interface Kind<T = Targets> {
 const TRANSFER = toEventSelector('Transfer(address,address,uint256)')
 const SWAP = toEventSelector('Swap(address,address,int256,int256,uint160,uint128,int24)')
 
-const CALL_TRACER = { tracer: 'callTracer' }
+export const CALL_TRACER = { tracer: 'callTracer' }
 
 const CALLS = {
   balanceOf: { count: 800, share: 310, draw: (prng, targets) => call(drawBalanceOf(prng, targets)) },
@@ -86,7 +86,7 @@ const CALLS = {
   },
 } satisfies Record<string, Kind<World>>
 
-/** The kinds that run the EVM. The one with the highest ratio to geth is the figure `worst`. */
+/** The kinds that run the EVM. */
 const EXECUTING = {
   ...CALLS,
   estimateSwap: {
@@ -156,7 +156,7 @@ const READING = {
 
 const KINDS = { ...EXECUTING, ...READING }
 
-interface Source {
+export interface Source {
   readonly prng: Prng
   readonly targets: Targets
 }
@@ -176,10 +176,6 @@ const COMPOSED = {
 
 export type Load = keyof typeof KINDS | keyof typeof COMPOSED
 export const LOADS = [...Object.keys(COMPOSED), ...Object.keys(KINDS)] as readonly Load[]
-
-export function isExecuting(load: Load): boolean {
-  return load in EXECUTING
-}
 
 /** Returns whether a load has the calls of the mix, which are 509 in a round of scale 1. */
 export function hasMixCalls(load: Load): boolean {

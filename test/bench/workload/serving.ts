@@ -1,182 +1,112 @@
-/** Sets up the replicas and gateways whose requests are measured, and measures them. */
-import assert from 'node:assert/strict'
-import { execFileSync } from 'node:child_process'
-import { cpSync, rmSync, symlinkSync } from 'node:fs'
-import { basename, join, resolve } from 'node:path'
+/** Measures the CPU time of each kind of request, and of the mix, from a few callers. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Hex } from '#base/lib/bytes.ts'
-import { createPrng } from '#base/lib/prng.ts'
 import type { BenchRow } from '#test/bench/bench.ts'
 import { median } from '#test/bench/load.ts'
-import type { BuiltBlock } from '#test/e2e/geth/devnet.ts'
-import type { GethNode } from '#test/e2e/geth/node.ts'
-import { RETH } from '#test/support/prerequisites.ts'
 import type { Bed } from './bed.ts'
-import { type CpuResult, measureCpu, sendAll, type Server } from './cpu.ts'
-import { type Deployment, findMetric, type Member, metricOf, pidOf, type Servers } from './deployment.ts'
-import { measureLatency } from './latency.ts'
-import { diskReadBytes, untilIdle } from './meter.ts'
-import { drawRequests, hasMixCalls, type Load, needsHistory, type Targets } from './requests.ts'
-import { startReth } from './reth.ts'
-import { ratioOf, RoundRepeater } from './rounds.ts'
+import { type CpuResult, measureCpu, sendAll, sendUntilWarm, type Server } from './cpu.ts'
+import { drawRequests, hasMixCalls, type Load, type Source } from './requests.ts'
+import { BESIDE, DROVER, reportRows, type Rig, type RigPlan, targetsOf } from './rig.ts'
+import { ratioOf } from './rounds.ts'
 
-/** The names of a replica with its gateway, without result caches and with the default ones. */
-export const PAIRS = { uncached: 'replica + gateway', cached: 'replica + gateway, cached', beside: 'beside' }
-/** The names of the rows that accompany those of a load. */
-export const ROWS = {
-  beside: (load: Load) => `${load} ÷ beside`,
-  memory: (load: Load) => `replica's peak memory under ${load}`,
-  fastShare: (load: Load) => `share of ${load} on the fast path`,
+interface Callers {
+  readonly connections: number
+  readonly turnsPerRound: number
+  /** The factor for the length of a round. */
+  readonly stretch?: number
 }
+
 export const MIX = { connections: 8, turnsPerRound: 4 }
-const SINGLE_KIND = { connections: 4, turnsPerRound: 1 }
+const SINGLE_KIND = { connections: 4, turnsPerRound: 2 }
 /** The trace of a block's transactions is requested one by one, and so are those of indexers that poll. */
 const ONE_BY_ONE = { connections: 1, turnsPerRound: 1 }
-/** Calls alone are cheap, so their rounds are longer. Otherwise the median round would have no full collection. */
-const CALLS = { connections: 8, turnsPerRound: 2, stretch: 4 }
-const CALLERS: Partial<Record<Load, typeof MIX & { readonly stretch?: number }>> = {
-  mix: MIX,
-  calls: CALLS,
-  realCalls: CALLS,
+const CALLERS: Partial<Record<Load, Callers>> = {
+  mix: { ...MIX, stretch: 0.5 },
+  calls: MIX,
+  realCalls: MIX,
   eachTransaction: ONE_BY_ONE,
   fiveIndexers: ONE_BY_ONE,
+  logsWidePool: { connections: 4, turnsPerRound: 1, stretch: 0.5 },
 }
-export const AFTER_IDLE = { what: 'mix after two idle minutes ÷ before', ms: 120_000, scale: 3 }
+const IDLE_MS = 120_000
 /** V8 compiles for this long: 20,000 requests of the mix. */
-const PROCESS_WARM_UP_ROUNDS = 20
+const PROCESS_WARM_UP = { rounds: 10, scale: 2 }
 /** The cost of calls settles later. Each of those rounds has the mix's calls this many times, which makes 30,000. */
 const WARM_UP_CALL_LOADS = 3
 /** geth and reth need to fill only their caches, with 5,000 calls. */
 const BASELINE_WARM_UP_SCALE = 10
-/** A round in which a replica has read from disk is repeated, but only this often in a run. */
-const REPEATS_MAX = 8
-const NOT_COPIED = ['.git', '.peers', 'dist', 'node_modules', 'target']
 
-export interface ServingPlan {
-  readonly loads: readonly Load[]
-  /** The length of a turn of the latency measurement, or undefined to skip it. */
-  readonly latencySeconds: number | undefined
-  readonly measuresIdle: boolean
-  readonly rounds: number
+export interface ServingPlan extends RigPlan {
   /** The length of a round (`drawRequests`). */
   readonly scale: number
   /** The number of newest blocks that requests refer to. */
   readonly recentBlocks: number
-  /** The result of `bundleCheckout`. */
-  readonly beside: string | undefined
-  readonly runDir: string
-  readonly log: (line: string) => void
 }
 
-/** Runs the measurements on a deployment that has one master. */
-export async function measureServing(
-  deployment: Deployment,
-  bed: Bed,
-  plan: ServingPlan,
+/** Draws requests about the newest blocks of a rig's chain. */
+export interface Traffic {
+  readonly from: Source
+  /** Moves the head, so that a cache pays for every block. */
+  nextBlock(): Promise<void>
+}
+
+export async function trafficOf(rig: Rig, bed: Bed, recentBlocks: number): Promise<Traffic> {
+  const readTargets = () => targetsOf(rig.deployment, bed, recentBlocks)
+  const from = { prng: rig.prng, targets: await readTargets() }
+  return {
+    from,
+    async nextBlock() {
+      await rig.nextBlock()
+      from.targets = await readTargets()
+    },
+  }
+}
+
+/** Measures the loads on servers that have just started. */
+export async function measureLoads(
+  rig: Rig,
+  traffic: Traffic,
+  plan: ServingPlan & { readonly loads: readonly Load[] },
 ): Promise<BenchRow[]> {
-  const { loads, rounds, beside, log } = plan
-  log('filling replicas')
-  while (deployment.blocks.length < plan.recentBlocks) {
-    await deployment.importNext()
-    await deployment.announce()
+  const { loads, log } = plan
+  const baselines = rig.servers.slice(0, -rig.drovers.length)
+  const fillCaches = async (load: Load, scale: number): Promise<void> => {
+    const bodies = drawRequests(load, scale, traffic.from)
+    for (const server of baselines) await sendAll(server, bodies, MIX.connections)
   }
-  const history = loads.some(needsHistory)
-  // Each gateway has a replica of its own. A shared one would get each request twice, and find its state cached.
-  const [own, behind, cached, other] = await Promise.all([
-    startServers(deployment, 'replica', { history }),
-    startServers(deployment, 'behind', { history }),
-    startServers(deployment, 'cached', { history, cache: true }),
-    beside === undefined
-      ? undefined
-      : startServers(deployment, 'beside', { history, cache: true, project: beside }),
-  ])
-  await deployment.checkFeed(deployment.blocks)
-  const geth: Server = { server: 'geth', url: deployment.node.http, pids: [deployment.node.pid as number] }
-  const replicas = [replicaOf(own), ...(other === undefined ? [] : [replicaOf(other)])]
-  const defaults = [
-    pairOf(cached, PAIRS.cached),
-    ...(other === undefined ? [] : [pairOf(other, PAIRS.beside)]),
-  ]
-  const drovers = [replicaOf(own), pairOf(behind, PAIRS.uncached), ...defaults]
-  if (RETH === undefined) log('leaving out reth, because DROVER_RETH is not set')
-  await using reth =
-    RETH === undefined
-      ? undefined
-      : await startReth(RETH, deployment, { bed, dir: join(plan.runDir, 'reth') })
-  const from = { prng: createPrng('requests'), targets: await targetsOf(deployment, bed, plan.recentBlocks) }
-  /** Each round has a new head, so that a cache pays for every block. */
-  const nextBlock = async (): Promise<void> => {
-    const block = await deployment.importNext()
-    await Promise.all([deployment.announce(), reth?.follow(block)])
-    for (const servers of [own, behind, cached, other]) if (servers) await deployment.untilServed(servers)
-    from.targets = await targetsOf(deployment, bed, plan.recentBlocks)
-    await untilIdle([...deployment.pids, ...(reth?.pids ?? [])])
-  }
-  const nodeRequestsBefore = await nodeRequests(deployment)
+
   log('warming up')
-  await warmUp(drovers, warmUpLoads(loads), { from, nextBlock })
-  const others = reth ? [reth] : []
-  if (loads.some(hasMixCalls)) {
-    const bodies = drawRequests('calls', BASELINE_WARM_UP_SCALE, from)
-    await Promise.all([geth, ...others].map((server) => sendAll(server, bodies, MIX.connections)))
-  }
+  await warmUp(rig.drovers, warmUpLoads(loads), traffic)
+  if (loads.some(hasMixCalls)) await fillCaches('calls', BASELINE_WARM_UP_SCALE)
 
   const rows: BenchRow[] = []
-  const replicaPids = drovers.map(({ pids }) => pids.at(-1) as number)
-  const repeater = new RoundRepeater(REPEATS_MAX, () => diskReadBytes(replicaPids))
-  const measure = (servers: readonly Server[], load: Load, { scale = plan.scale, isCold = false } = {}) => {
-    const { connections, turnsPerRound, stretch } = { stretch: 1, ...(CALLERS[load] ?? SINGLE_KIND) }
-    return measureCpu([geth, ...servers], {
-      what: load,
-      rounds: isCold ? 1 : rounds,
-      warmUpRounds: isCold ? 0 : 1,
-      beforeRound() {
-        deployment.readStores()
-        return nextBlock()
-      },
-      // A repeat of the round after a pause would no longer follow a pause.
-      ...(!isCold && { repeater }),
-      connections,
-      turnsPerRound: turnsPerRound * Math.ceil(scale * stretch),
-      draw: () => drawRequests(load, scale * stretch, from),
-    })
-  }
   for (const load of loads) {
-    const fastShare = await watchFastShare(cached.replica)
-    const results = await measure([...others, ...drovers], load)
-    log(
-      `${load}: ${results
-        .slice(1)
-        .map(({ row }) => `${row.server} ${row.ratio.toFixed(2)}`)
-        .join('; ')}`,
-    )
-    rows.push(...results.map(({ row }) => row), ...besideRows(load, results))
-    const ratio = hasMixCalls(load) ? await fastShare() : undefined
-    if (ratio !== undefined) rows.push({ what: ROWS.fastShare(load), server: PAIRS.cached, ratio })
-    if (load !== 'mix' || !plan.measuresIdle) continue
-    // Both sides are ratios to geth, which cancels changes in the machine's speed.
-    const before = await measure(defaults, load, { scale: AFTER_IDLE.scale, isCold: true })
-    await sleep(AFTER_IDLE.ms)
-    const after = await measure(defaults, load, { scale: AFTER_IDLE.scale, isCold: true })
-    for (const [i, { row }] of after.entries())
-      if (i > 0)
-        rows.push({
-          what: AFTER_IDLE.what,
-          server: row['server'],
-          ratio: row.ratio / (before[i] as CpuResult).row.ratio,
-        })
-  }
-  const { repeated, kept } = repeater.counts
-  log(`rounds in which a replica read from disk: ${repeated} repeated, ${kept} kept`)
+    await Promise.all([
+      sendUntilWarm(rig.drovers, () => drawRequests(load, 1, traffic.from)),
+      fillCaches(load, 1),
+    ])
 
-  if (plan.latencySeconds !== undefined) {
-    log('latency beside heavy callers')
-    const draw = (load: Load, scale: number): string[] => drawRequests(load, scale, from)
-    rows.push(...(await measureLatency(replicas, { rounds, seconds: plan.latencySeconds, draw })))
+    const results = await measureLoad(rig, traffic, { ...plan, load })
+    rows.push(...reportRows(results, log))
+    if (hasMixCalls(load)) rows.push(memoryRow(load, results))
   }
-  // No header shows that a replica has fetched state or blocks for a request.
-  assert.deepEqual(await nodeRequests(deployment), nodeRequestsBefore, 'the node has served requests')
   return rows
+}
+
+/** Measures one round of the mix on warm servers, and another after a pause. */
+export async function measureAfterIdle(rig: Rig, traffic: Traffic, plan: ServingPlan): Promise<BenchRow[]> {
+  // A repeat of the round would no longer follow a pause.
+  const measure = () => measureLoad({ servers: rig.servers }, traffic, { ...plan, load: 'mix', rounds: 1 })
+  const before = await measure()
+  await sleep(IDLE_MS)
+  const after = await measure()
+
+  // Both sides are ratios to geth, which cancels changes in the machine's speed.
+  const rows = after.map(({ row }, i) => ({
+    what: 'mix after two idle minutes ÷ before',
+    server: row.server,
+    ratio: row.ratio / (before[i] as CpuResult).row.ratio,
+  }))
+  return rows.slice(1)
 }
 
 /** Returns the loads of one round of the warm-up. */
@@ -193,100 +123,41 @@ export function warmUpLoads(loads: readonly Load[]): Load[] {
 export async function warmUp(
   servers: readonly Server[],
   loads: readonly Load[],
-  { from, nextBlock }: { readonly from: Parameters<typeof drawRequests>[2]; nextBlock(): Promise<void> },
+  traffic: Traffic,
 ): Promise<void> {
-  for (let round = 0; round < PROCESS_WARM_UP_ROUNDS; round++) {
-    await nextBlock()
-    const bodies = loads.flatMap((load) => drawRequests(load, 1, from))
+  for (let round = 0; round < PROCESS_WARM_UP.rounds; round++) {
+    await traffic.nextBlock()
+    const bodies = loads.flatMap((load) => drawRequests(load, PROCESS_WARM_UP.scale, traffic.from))
     await Promise.all(servers.map((server) => sendAll(server, bodies, MIX.connections)))
   }
 }
 
-/**
- * Builds another checkout's bundle in the new directory `dir`, and returns that directory. Run from its
- * sources, the checkout would use more memory than its release does.
- */
-export function bundleCheckout(checkout: string, dir: string): string {
-  cpSync(checkout, dir, {
-    recursive: true,
-    filter: (path) => path === checkout || !NOT_COPIED.includes(basename(path)),
+function measureLoad(
+  { servers, repeater }: Pick<Rig, 'servers'> & Partial<Pick<Rig, 'repeater'>>,
+  traffic: Traffic,
+  { load, rounds, scale }: ServingPlan & { readonly load: Load },
+): Promise<CpuResult[]> {
+  const { stretch = 1, ...callers }: Callers = CALLERS[load] ?? SINGLE_KIND
+  return measureCpu(servers, {
+    ...callers,
+    ...(repeater && { repeater }),
+    what: load,
+    rounds,
+    warmUpRounds: 0,
+    beforeRound: () => traffic.nextBlock(),
+    draw: () => drawRequests(load, scale * stretch, traffic.from),
   })
-  symlinkSync(resolve(checkout, 'node_modules'), join(dir, 'node_modules'))
-  execFileSync(process.execPath, [join(dir, 'tools', 'release', 'bundle.ts')], { stdio: 'pipe' })
-  rmSync(join(dir, 'src', 'cli', 'main.ts')) // without it, DroverProcess starts the bundle
-  return dir
 }
 
-async function startServers(
-  deployment: Deployment,
-  id: string,
-  options: Parameters<Deployment['addServers']>[1],
-): Promise<Servers> {
-  const servers = await deployment.addServers(id, options)
-  const { replica } = servers
-  // A new process does not hold the memory that filling the store took.
-  await replica.process.stop()
-  await replica.process.start()
-  await deployment.untilServed(servers)
-  return servers
-}
-
-/** Returns a function that gives the share of a replica's `eth_call`s since now that ended on the fast path. */
-async function watchFastShare(replica: Member): Promise<() => Promise<number | undefined>> {
-  const read = async () => ({
-    fast: await findMetric(replica, 'drover_replica_fast_calls_total'),
-    all: await metricOf(replica, 'drover_replica_calls_total{method="eth_call"}'),
-  })
-  const before = await read()
-  return async () => {
-    const { fast, all } = await read()
-    return fast === undefined ? undefined : (fast - (before.fast ?? 0)) / (all - before.all)
-  }
-}
-
-/**
- * Counts the requests that the node has served for callers and replicas, by cause. Checks are left out, because a
- * gateway makes one for the first finalized block, if its replica joined after that block.
- */
-async function nodeRequests({ masters: [master] }: Deployment): Promise<Record<string, number>> {
-  const counts: Record<string, number> = {}
-  for (const cause of ['forwarded', 'fetch', 'backfill', 'sample'])
-    counts[cause] = await metricOf(master as Member, `drover_master_client_requests_total{cause="${cause}"}`)
-  return counts
-}
-
-function replicaOf({ replica }: Servers): Server {
-  return { server: replica.id, url: replica.url, pids: [pidOf(replica)] }
-}
-
-function pairOf({ replica, gateway }: Servers, server: string): Server {
-  return { server, url: gateway.url, pids: [pidOf(gateway), pidOf(replica)] }
-}
-
-/** Returns what requests can refer to, in the newest `count` blocks. */
-export async function targetsOf(
-  { node, blocks }: { readonly node: GethNode; readonly blocks: readonly BuiltBlock[] },
-  bed: Bed,
-  count: number,
-): Promise<Targets> {
-  const recent = blocks.slice(-count)
-  const fetched = await Promise.all(recent.map(({ hash }) => node.rpc('eth_getBlockByHash', hash, false)))
-  const hashes = (fetched as { transactions: Hex[] }[]).map((block) => block.transactions)
-  const numbers = recent.map(({ number }) => number)
-  const headHash = (blocks.at(-1) as BuiltBlock).hash
-  return { ...bed, blocks: numbers, transactions: hashes.flat(), newest: hashes.at(-1) ?? [], headHash }
-}
-
-/** Compares the pair with default settings with that of the other checkout, and adds the memory under calls. */
-function besideRows(load: Load, results: readonly CpuResult[]): BenchRow[] {
-  const [own, other] = [PAIRS.cached, PAIRS.beside].map((name) =>
-    results.find(({ row }) => row.server === name),
+/** Returns Drover's peak memory, with its ratio to that of the other checkout. */
+function memoryRow(load: Load, results: readonly CpuResult[]): BenchRow {
+  const [own = [], other] = [DROVER, BESIDE].map(
+    (name) => results.find(({ row }) => row.server === name)?.peaksMb,
   )
-  assert.ok(own)
-  const server = PAIRS.cached
-  const memory = { what: ROWS.memory(load), server, MB: median(own.peaksMb) }
-  return [
-    ...(other ? [{ what: ROWS.beside(load), server, ...ratioOf(own.us, other.us) }] : []),
-    ...(hasMixCalls(load) ? [{ ...memory, ...(other && ratioOf(own.peaksMb, other.peaksMb)) }] : []),
-  ]
+  return {
+    what: `peak memory under ${load}`,
+    server: DROVER,
+    MB: median(own),
+    ...(other && ratioOf(own, other)),
+  }
 }

@@ -12,10 +12,14 @@ import { createPrng } from '#base/lib/prng.ts'
 import { breakEven } from '#test/bench/charts.ts'
 import { balanceOf, multicall, NEVER, quote, swapV2, swapV3, transfer } from './calls.ts'
 import { checkFrames, compareResponses } from './compare.ts'
+import { figuresOf } from './figures.ts'
 import { keep } from './keep.ts'
+import { mergePrestates } from './mainnet-bed.ts'
 import { startCpuMeter } from './meter.ts'
 import { drawRequests, LOADS, REVERTING_ID_MIN, type Targets } from './requests.ts'
+import { BESIDE, DROVER } from './rig.ts'
 import { ratioOf, RoundRepeater, takeTurns } from './rounds.ts'
+import { CELLS, compressionViolations, drawBodies } from './saturation.ts'
 import { warmUpLoads } from './serving.ts'
 import { addressOf, CONTRACTS, type Contracts, holder, POOL_FEE, token } from './world.ts'
 
@@ -108,6 +112,66 @@ test('warmUpLoads has the calls of the mix three times, if they are measured', (
   assert.deepEqual(warmUpLoads(['mix', 'block']), ['mix', 'calls', 'calls'])
   assert.deepEqual(warmUpLoads(['realCalls', 'block']), ['realCalls', 'block', 'calls', 'calls'])
   assert.deepEqual(warmUpLoads(['block']), ['block'])
+})
+
+test('figuresOf ends with the worst kind of request and the worst cell at saturation', () => {
+  const names = [...LOADS, 'mainnetCalls', 'randomTrace', ...CELLS.map(({ name }) => name)]
+  const figuresWith = (dearest: string) =>
+    figuresOf([
+      ...names.map((what) => ({ what, server: BESIDE, ratio: 3 })),
+      ...names.map((what) => ({ what, server: DROVER, ratio: what === dearest ? 2 : 1 })),
+    ])
+
+  assert.equal(
+    Object.keys(figuresWith('mix')).join(),
+    'mix,calls,calls_mainnet,balance,balance_of,receipt,block_receipts,logs_token,trace_random,worst,saturated',
+  )
+  for (const name of names) {
+    const { worst, saturated } = figuresWith(name)
+    assert.deepEqual([worst, saturated], name.includes('/') ? [1, 2] : [2, 1], name)
+  }
+})
+
+test('drawBodies fills each batch of a cell with calls that have different ids', () => {
+  const cell = CELLS.find(({ name }) => name === 'receipt/batch100') ?? assert.fail()
+  const batches = drawBodies(cell, { prng: createPrng(1), targets: TARGETS })
+  const idCounts = batches.map((batch) => new Set(JSON.parse(batch).map(({ id }: { id: number }) => id)).size)
+
+  assert.deepEqual(
+    idCounts,
+    many(cell.calls / 100, () => 100),
+  )
+})
+
+test('compressionViolations names the cells in which this checkout skipped gzip', () => {
+  const rows = [
+    { what: 'block/gzip', server: DROVER, uncompressed: 1 },
+    { what: 'receipt/gzip', server: DROVER, uncompressed: 0 },
+    { what: 'receipt/gzip', server: BESIDE, uncompressed: 9 },
+    { what: 'block/http', server: DROVER },
+  ]
+  assert.deepEqual(compressionViolations(rows), ['block/gzip: 1 large responses were not compressed'])
+})
+
+test('mergePrestates keeps the first value of a slot, and the highest balance', () => {
+  const word = (digit: number) => `0x${String(digit).padStart(64, '0')}`
+  const block = (balance: string, storage: Record<string, string>) => ({
+    file: { accounts: { '0xa': { nonce: '0x1', balance, codeHash: '0xc0de', storage } } },
+  })
+  const blocks = [
+    block('0x2', { '0x1': '0x3' }),
+    block('0x10', { '0x1': '0x4', '0x2': '0x5' }),
+    block('0x3', {}),
+  ]
+
+  assert.deepEqual(mergePrestates(blocks, new Map([['0xc0de', Uint8Array.of(0xfe)]])), {
+    '0xa': {
+      nonce: '0x1',
+      balance: '0x10',
+      code: '0xfe',
+      storage: { [word(1)]: word(3), [word(2)]: word(5) },
+    },
+  })
 })
 
 test('RoundRepeater repeats disturbed rounds until the run has no repeat left', async () => {
