@@ -4,7 +4,7 @@
  * of another version is replaced.
  *
  *   --system      also installs Chromium, Prometheus, HAProxy, shells, network tools and build tools with apt-get, as root
- *   --platforms   also installs buildah, debootstrap, systemd and an emulator of arm64 in the same way
+ *   --platforms   also installs buildah, debootstrap, systemd, FUSE and an emulator of arm64 in the same way
  *   --libraries   also installs web3.js, web3.py, cast and Ponder
  *   --programs    installs only geth and the programs that test/e2e/programs and test/e2e/portable run
  *   --old-geth    also builds an older geth, which a test replaces under a running cluster
@@ -99,11 +99,14 @@ const SYSTEM_PACKAGES = {
   'vde-wirefilter': 'wirefilter',
   faketime: 'faketime',
 }
-/** For `npm run test:chaos -- deploy`. A library has a file in place of a program. */
+/** For `npm run test:chaos -- deploy` and `npm run bench -- cold`. A library has a file in place of a program. */
 const PLATFORM_PACKAGES = {
   buildah: 'buildah',
   debootstrap: 'debootstrap',
   'systemd-container': 'systemd-nspawn',
+  fuse3: 'fusermount3',
+  'libfuse3-dev': '/usr/include/fuse3/fuse.h',
+  'pkg-config': 'pkg-config',
   'openssh-client': 'ssh-keygen',
   'qemu-user-static': 'qemu-aarch64-static',
   'libatomic1-arm64-cross': '/usr/aarch64-linux-gnu/lib/libatomic.so.1',

@@ -135,8 +135,7 @@ const PEERS = {
     isInstalled: onPath('redis-server'),
   },
   fuse: {
-    remedy:
-      'libfuse 3.12 or a C compiler is not installed: apt-get install fuse3 libfuse3-dev pkg-config gcc',
+    flag: '--platforms',
     isInstalled: () =>
       spawnSync('sh', ['-c', 'cc -v && fusermount3 -V && pkg-config --atleast-version 3.12 fuse3']).status ===
       0,

@@ -1,8 +1,10 @@
 /** The stages of the nightly job (docs/internals/testing.md#the-nightly-job): everything that CI leaves out. */
 import { readFileSync } from 'node:fs'
 import { NODES } from '#test/differential/matrix/setups.ts'
+import type { Need } from '#test/support/prerequisites.ts'
 import { PARTLY_SKIPPED_FILES } from '#test/tiers.ts'
 import { filesOf, TIERS } from '#tools/test/tiers.ts'
+import { BENCHMARKS } from './benchmarks.ts'
 
 /** What does not fit into one night is spread over so many. */
 export const NIGHTS = 7
@@ -15,6 +17,8 @@ export interface Stage {
   readonly peers: readonly string[]
   /** Each is a script in tools/ with its arguments, which have no spaces. */
   readonly commands: readonly string[]
+  /** The commands that need something which this machine lacks. */
+  readonly skipped?: readonly string[]
 }
 
 export interface Night {
@@ -23,10 +27,12 @@ export interface Night {
   readonly seed: number
   /** Runs everything, and at full size, as before a release. */
   readonly isFull: boolean
+  /** Returns whether a node or a data suite is missing. By default, none is. */
+  readonly lacks?: (need: Need) => boolean
 }
 
 /** Returns the stages of one night, in order. */
-export function stagesOf({ day, seed, isFull }: Night): Stage[] {
+export function stagesOf({ day, seed, isFull, lacks = () => false }: Night): Stage[] {
   const shareOf = <T>(all: readonly T[]): T[] => all.filter((_, i) => isFull || i % NIGHTS === day % NIGHTS)
   const partlySkipped = TIERS.flatMap(filesOf).filter(
     (file) => PARTLY_SKIPPED_FILES.includes(file) || NEEDS_FULL_SIZE.test(readFileSync(file, 'utf8')),
@@ -77,6 +83,18 @@ export function stagesOf({ day, seed, isFull }: Night): Stage[] {
       ],
     },
     { name: 'mutation', peers: [], commands: [`mutate.ts --day ${day} --minutes ${isFull ? 60 : 4}`] },
+    benchmarkStage(lacks),
     ...(isFull ? [{ name: 'binaries', peers: ['--system'], commands: ['native.ts --all'] }] : []),
   ]
+}
+
+function benchmarkStage(lacks: (need: Need) => boolean): Stage {
+  const commands: string[] = []
+  const skipped: string[] = []
+  for (const [name, forms] of Object.entries(BENCHMARKS))
+    for (const { flags, needs = [] } of forms) {
+      const list = needs.some(lacks) ? skipped : commands
+      list.push(`bench.ts ${name} --quick ${flags}`.trim())
+    }
+  return { name: 'benchmarks', peers: ['--system --platforms'], commands, skipped }
 }
