@@ -201,6 +201,12 @@ function blockReaders(storeView: StoreView, at: ReadAt) {
         (frame) => groupOf(annexedRawOf(frame), group),
         (n) => storeView.transactionGroup(n, group),
       ),
+    accessList: (number) =>
+      at(
+        number,
+        ({ accessList }) => accessList,
+        (n) => storeView.accessList(n),
+      ),
     transactionHashes: (number) =>
       at(
         number,

@@ -47,6 +47,7 @@ import { shouldPrune } from './history/pruning.ts'
 import { runsToJoin } from './log-index/log-postings.ts'
 import { changedKeys, readChanges } from './history/history.ts'
 import type { StoreStartBlock, StoreIdentity } from './identity.ts'
+import { readAccessList } from './history/access-lists.ts'
 import { buildFullTrie, finishRestart, initialiseStore, rejoinAt, STATE_TABLES } from './initialise.ts'
 import { LogRow, visitLogs, visitSomeLogs } from './log-index/log-rows.ts'
 import {
@@ -453,6 +454,11 @@ function bindView(
     },
     transactionGroup: (number, group) =>
       hasBlock(number) ? readGroup(tx, { number, group }, compress) : undefined,
+    accessList(number) {
+      // Ignore the list of an older block, because pruning may have removed some of its rows.
+      const hash = number > status.historyFrom ? hashAt(number) : undefined
+      return hash && readAccessList(tx, { number, hash }, compress)
+    },
     transactionHashes: (number) => (hasBlock(number) ? readJoinedHashes(tx, number) : undefined),
     logContext: (number) => (hasBlock(number) ? readLogContext(tx, number) : undefined),
     receipts: (number, pace) =>

@@ -230,6 +230,11 @@ export interface StoreView {
     number: number,
     group: number,
   ): Pick<RawBlock, 'senders' | 'transactions' | 'annexes'> | undefined
+  /**
+   * Reads the RLP of a block's access list (EIP-7928). Only a block within the state history window whose frame
+   * had the list has one.
+   */
+  accessList(number: number): Uint8Array | undefined
   /** Reads the block-level fields that all logs of a block share. */
   logContext(number: number): LogContext | undefined
   /** Reads a block's transaction hashes, concatenated in order. This is cheaper than reading the block. */

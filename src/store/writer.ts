@@ -28,6 +28,7 @@ import { dropState, replaceWith, restartAt } from './initialise.ts'
 import { indexBlock, runsToJoin, unindexBlock } from './log-index/log-postings.ts'
 import { mergedTo, putForks, putMachine, type Status } from './meta.ts'
 import { getParts, removeParts, replaceParts } from './parts.ts'
+import { putAccessList, readAccessList, removeAccessList } from './history/access-lists.ts'
 import { prune } from './history/pruning.ts'
 import { rejoinRetained, replaceRetained } from './retained-blocks.ts'
 import type { StoreWriter } from './store.ts'
@@ -88,6 +89,7 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
       applyDelta(tx, status, { ...frame, head: refOf(header) }, context)
       followBlock(tx, status, frame, context)
       putBlock(sinkInto(tx), frame, compress)
+      if (frame.accessList !== undefined) putAccessList(tx, header, frame.accessList, compress)
 
       if (needsRootCheck(frame) && context.holds !== 'index' && readTrie(tx, status).kind !== 'verified')
         markUnchecked(tx, { from: header.number, to: header.number })
@@ -105,6 +107,8 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
       const trieKeys = keysToUndo(tx, status)
       const frame = readFrame(tx, head.number, compress, () => undoDelta(tx, status, context))
       removeBlock(tx, frame.block.header, frame.receipts)
+      const accessList = readAccessList(tx, head, compress)
+      removeAccessList(tx, head)
 
       const parent = readHeader(tx, head.number - 1)
       assertStored(parent?.hash === frame.block.header.parentHash, 'the parent of the head must be stored')
@@ -118,7 +122,7 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
       // values of its keys.
       if (trieKeys === undefined) undoInTrie(tx, head.number)
       else undoByKeys(tx, status, trieKeys, context)
-      return frame
+      return accessList === undefined ? frame : { ...frame, accessList }
     },
     prepend: (older) => prependRows(olderRows(older, compress)),
     prependRows,

@@ -162,6 +162,7 @@ const FRAMES = [
       withoutRules: true,
       block: { ...empty.block, extraElements: [Uint8Array.of(0xc0)] },
     },
+    accessList: createChainBuilder().next({ accessList: Uint8Array.of(0xc0) }),
     ...each('source', SOURCES, (source) => ({ ...empty, source })),
   }),
   // Another version of zstd may compress differently.

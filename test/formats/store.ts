@@ -288,6 +288,18 @@ const sideChain = rows(
     }),
 )
 
+const EMPTY_LIST = Uint8Array.of(0xc0)
+const accessList = rows(
+  'accessList',
+  (kv) => {
+    const store = openStore(kv, { compress: stored })
+    const builder = createChainBuilder()
+    store.initialise(builder.identity, builder.genesis)
+    store.commit((writer) => writer.apply(builder.next({ accessList: EMPTY_LIST })))
+  },
+  (kv) => withView(openStore(kv, { compress: stored }), (view) => assertSame(view.accessList(1), EMPTY_LIST)),
+)
+
 /** A store that starts without state remembers whose storage a block has cleared, to mask that of its base. */
 const cleared = rows(
   'cleared',
@@ -497,7 +509,7 @@ export const STORE_FORMATS: Format[] = [
   {
     name: 'store',
     version: meta.SCHEMA,
-    samples: [chain, progress, sideChain, cleared, ...MARKERS, ...JOIN_POINTS, ...lmdb],
+    samples: [chain, progress, sideChain, cleared, accessList, ...MARKERS, ...JOIN_POINTS, ...lmdb],
   },
   {
     name: 'syncedState',

@@ -14,11 +14,12 @@ const NONE_BEFORE = { exists: NONE, nonces: NONE, balances: NONE, codeHashes: NO
 /**
  * Removes what a store does not keep. One that holds only the `state` needs no body and no receipts. One that
  * holds only the `index` of transactions, receipts and logs needs neither the delta nor the values that it
- * overwrites (`before`).
+ * overwrites (`before`). Neither can trace a transaction, so neither needs the access list.
  */
-export function trimFrame(frame: Frame, holds: Part): Frame {
-  if (holds === 'all') return frame
+export function trimFrame(fullFrame: Frame, holds: Part): Frame {
+  if (holds === 'all') return fullFrame
 
+  const { accessList: _, ...frame } = fullFrame
   if (holds === 'state')
     return {
       ...frame,

@@ -17,6 +17,7 @@ import { encodeRlp } from '#ethereum/chain/codec/rlp.ts'
 import type { Transaction } from '#ethereum/chain/transaction/transaction.ts'
 import { decodeTransaction } from '#ethereum/chain/transaction/transaction-rlp.ts'
 import { bigintTo, toHex, trimZeros, utf8 } from '#base/lib/bytes.ts'
+import { keccak256 } from '#ethereum/revm/keccak.ts'
 import type { StoreIdentity } from '#store/identity.ts'
 import { ETHEREUM } from '#ethereum/chain/ethereum/rule-set.ts'
 
@@ -38,6 +39,8 @@ export interface NextBlock {
   /** The header's extra data. Use it to give sibling blocks different hashes. */
   readonly extra?: string
   readonly level?: Level
+  /** The RLP of the block access list (EIP-7928). The header then has Amsterdam's fields. */
+  readonly accessList?: Uint8Array
   readonly stateRoot?: Uint8Array
 }
 
@@ -113,9 +116,12 @@ function makeFrame(parent: Header, block: NextBlock): Frame {
     codes: block.codes ?? [],
   })
 
+  const { accessList } = block
+  const header = makeHeader(parent.hash, number, block.extra ?? '', logs.flat(), block.stateRoot)
   return {
+    ...(accessList && { accessList }),
     block: {
-      header: makeHeader(parent.hash, number, block.extra ?? '', logs.flat(), block.stateRoot),
+      header: accessList === undefined ? header : withAccessList(header, accessList),
       transactions,
       senders: transactions.map((_, index) => makeAddress(0xa000 + index)),
       ommers: block.ommers ?? [],
@@ -135,6 +141,18 @@ function makeFrame(parent: Header, block: NextBlock): Frame {
     source: block.level === 'receipts' ? 'trace' : 'execute',
     level: block.level ?? 'root',
   }
+}
+
+function withAccessList(header: Header, accessList: Uint8Array): Header {
+  return headerFromFields({
+    ...header,
+    blobGasUsed: 0n,
+    excessBlobGas: 0n,
+    parentBeaconBlockRoot: new Uint8Array(32),
+    requestsHash: new Uint8Array(32),
+    blockAccessListHash: keccak256(accessList),
+    slotNumber: BigInt(header.number),
+  })
 }
 
 function makeHeader(

@@ -1,7 +1,12 @@
 /** The figures of docs/reference/amsterdam.md, at geth and through a gateway. */
 import assert from 'node:assert/strict'
+import { join } from 'node:path'
 import test from 'node:test'
-import { pad, toEventSelector } from 'viem'
+import { getContractAddress, keccak256, pad, toEventSelector, zeroAddress } from 'viem'
+import { createZstd } from '#base/io/node/compress/zstd.ts'
+import { openLmdb } from '#store/lmdb/key-value.ts'
+import { openStore } from '#store/open-store.ts'
+import { withView } from '#store/store.ts'
 import { startCluster } from '#test/support/cluster.ts'
 import { result, rpcCall } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
@@ -27,6 +32,16 @@ const CODE = {
   [LENIENT]: calling(WRITER),
   [PROXY]: calling(READER),
 }
+
+/** Increments slot 0, and emits a log. */
+const COUNTER = '0x5f546001015f555f5fa000'
+const BLOCK_HASHES = '0x0000f90827f1c53a10cb7a02335b175320002935'
+const TRACERS = [
+  {},
+  { tracer: 'callTracer', tracerConfig: { withLog: true } },
+  { tracer: 'prestateTracer', tracerConfig: { includeEmpty: true } },
+  { tracer: 'prestateTracer', tracerConfig: { diffMode: true } },
+]
 
 type Log = Readonly<Record<'address' | 'data', Hex>> & { readonly topics: readonly Hex[] }
 type Outcome = Readonly<Record<'status' | 'gasUsed', Hex>> & { readonly logs: readonly Log[] }
@@ -54,6 +69,8 @@ test('Amsterdam changes what callers see in the same way at geth and at a gatewa
     genesisFile: net.genesisFile,
     isFromGenesis: true,
     replicas: 1,
+    // Without the trace cache, each transaction's trace starts from the access list.
+    replicaOptions: ['--cache-size', '0'],
   })
   stack.defer(() => cluster.stop())
   const urls = [node.http, cluster.gateway.url]
@@ -173,4 +190,57 @@ test('Amsterdam changes what callers see in the same way at geth and at a gatewa
     const header = await ask<{ gasUsed: Hex }>('eth_getHeaderByNumber', block)
     assert.deepEqual([Number(header.result.gasUsed), gas], [183_600, 204_600])
   })
+
+  await t.test("a trace that starts from its block's access list equals geth's", async () => {
+    const created = (ahead: number) => getContractAddress({ from, nonce: BigInt(sender.nonce + ahead) })
+    const counter = created(0)
+    const destroyed = created(4)
+    const delegations = [await friend.authorize(counter, 1), await friend.authorize(zeroAddress, 2)]
+    const requests: TransactionRequest[] = [
+      { data: `0x6a${COUNTER.slice(2)}5f52600b6015f3` },
+      { to: counter },
+      { to: counter, value: 1n },
+      { to: destroyed, value: 5n },
+      { data: '0x60015f5533ff' }, // fills a slot, and destroys itself
+      { to: destroyed },
+      { type: 'eip7702', to: friend.address, authorizationList: delegations.slice(0, 1) },
+      { to: friend.address },
+      { type: 'eip7702', to: counter, authorizationList: delegations.slice(1) },
+      { to: friend.address },
+      // The system call of EIP-2935 has stored the parent's hash here.
+      { to: BLOCK_HASHES, data: pad((await result(node.http, 'eth_blockNumber')) as Hex) },
+    ]
+    const txs: Hex[] = []
+    for (const request of requests) txs.push(await sender.sign({ gas: 1_000_000n, ...request }))
+    const block = await produce(...txs)
+
+    const receipts = (await ask<Outcome[]>('eth_getBlockReceipts', block)).result
+    assert.deepEqual(
+      receipts.map(({ status, logs }) => (status === '0x1' ? logs.length : status)),
+      [0, 1, 2, 1, 1, 0, 1, 1, 1, 0, 0],
+    )
+    const header = await ask<{ blockAccessListHash: Hex }>('eth_getHeaderByNumber', block)
+    assert.equal(
+      await storedListHash(join(cluster.dir, 'r1'), Number(block)),
+      header.result.blockAccessListHash,
+    )
+
+    for (const [index, raw] of txs.entries())
+      for (const config of TRACERS) {
+        assert.ok((await ask('debug_traceTransaction', keccak256(raw), config)).result)
+        const inside = { ...config, txIndex: toHex(index) }
+        assert.ok((await ask('debug_traceCall', { from, to: friend.address }, block, inside)).result)
+      }
+  })
 })
+
+/** Returns the hash of the access list that a replica has stored for a block. */
+async function storedListHash(dataDir: string, number: number): Promise<Hex | undefined> {
+  const kv = openLmdb({ path: join(dataDir, 'store'), mode: 'reader', durable: false })
+  try {
+    const list = withView(openStore(kv, { compress: createZstd() }), (view) => view.accessList(number))
+    return list && keccak256(list)
+  } finally {
+    await kv.close()
+  }
+}

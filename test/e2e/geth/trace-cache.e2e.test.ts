@@ -90,7 +90,9 @@ for (const format of ['geth', 'reth'])
         assert.match(await assertSame(cluster.gateway.url, requestOf(call)), /^.{0,30}"result"/)
       const outputs = TRACERS.length + 1 + TYPES.length * (format === 'reth' ? 2 : 1)
       const misses = (await lookups(cached, 'miss')) - missesBefore
-      assert.ok(misses >= outputs && misses <= 2 * outputs, `${misses} replays for ${outputs} outputs`)
+      // The first three transactions may be traced alone, before their block is.
+      const missesMax = order === 'blocks first' ? 2 * outputs : 4 * outputs
+      assert.ok(misses >= outputs && misses <= missesMax, `${misses} replays for ${outputs} outputs`)
       await assertSame(cached, calls.map(requestOf))
       assert.equal((await lookups(cached, 'miss')) - missesBefore, misses)
 

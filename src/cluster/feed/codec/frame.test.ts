@@ -16,6 +16,7 @@ import { concatBytes, toHex, utf8 } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { createZstd } from '#base/io/node/compress/zstd.ts'
 import type { FeedRecord } from '#cluster/feed/records/records.ts'
+import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { checkFrame } from './frame-check.ts'
 import { decodeFrame, encodeFrame, frameDigestOf, PART_BYTES_MAX, splitFrame } from './frame.ts'
 import { RecordSchema } from './gen/drover/feed/v1/feed_pb.js'
@@ -95,6 +96,24 @@ function sample(payload: Uint8Array): Frame {
 test('encodeFrame and decodeFrame round-trip a frame', () => {
   const frame = sample(utf8('payload'))
   assert.deepEqual(decodeFrame(encodeFrame(frame, zstd), zstd), frame)
+})
+
+test("decodeFrame accepts only the access list that the block's header commits to", () => {
+  const frame = createChainBuilder().next({ accessList: Uint8Array.of(0xc0) })
+  const other = Uint8Array.of(0xc1, 0xc0)
+  assert.deepEqual(decodeFrame(encodeFrame(frame, zstd), zstd).accessList, frame.accessList)
+  for (const wrong of [frame, sample(utf8('before Amsterdam'))])
+    assert.throws(
+      () => decodeFrame(encodeFrame({ ...wrong, accessList: other }, zstd), zstd, 'covered'),
+      /does not commit to the access list/,
+    )
+
+  // This section claims the right digest, but has other bytes.
+  const altering = {
+    ...zstd,
+    compress: (raw: Uint8Array) => zstd.compress(raw === frame.accessList ? utf8('x') : raw),
+  }
+  assert.throws(() => decodeFrame(encodeFrame(frame, altering), zstd, 'covered'), /do not have the digest/)
 })
 
 test('a frame without preimages round-trips with hashed keys', () => {

@@ -3,7 +3,8 @@
  * a section, which is compressed separately and has its own digest (hash). A long frame is split into parts,
  * each of which is one feed record.
  *
- * Decoding checks all digests, the header hash, the transaction hashes, and the form and hash of the delta.
+ * Decoding checks all digests, the header hash, the transaction hashes, the access list's hash, and the form
+ * and hash of the delta.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { beforeProblem } from '#ethereum/chain/delta/delta-check.ts'
@@ -20,6 +21,7 @@ import {
 } from '#ethereum/chain/block/frame.ts'
 import { parseClientJson } from '#ethereum/chain/block/client-json.ts'
 import { decodeRlp } from '#ethereum/chain/codec/rlp.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
 import { headerFromRlp } from '#ethereum/chain/header/header-rlp.ts'
 import { decodeAnyReceipt, decodeReceipt, encodeReceipt } from '#ethereum/chain/transaction/receipt-rlp.ts'
 import { hasMessage } from '#ethereum/chain/transaction/system-types.ts'
@@ -36,6 +38,7 @@ import {
   type Frame as FrameMessage,
   FrameSchema,
   ReceiptsSectionSchema,
+  type Section,
   TransactionsSectionSchema,
   type Withdrawals,
 } from './gen/drover/feed/v1/feed_pb.js'
@@ -68,6 +71,7 @@ export function encodeFrame(frame: Frame, compressor: Compressor): Uint8Array {
       withoutRules: frame.withoutRules === true,
       ...(frame.clientJson && { clientJson: pack(utf8(JSON.stringify(frame.clientJson))) }),
       extraElements: [...(block.extraElements ?? [])],
+      ...(frame.accessList && { accessList: pack(frame.accessList) }),
     }),
   )
 }
@@ -105,9 +109,10 @@ export function decodeFrame(bytes: Uint8Array, compressor: Compressor, digests: 
   const clientJson =
     message.clientJson && openSection(message.clientJson, "node's fields", compressor, digests)
 
+  const header = headerFromRlp(message.header)
   return {
     block: {
-      header: headerFromRlp(message.header),
+      header,
       transactions,
       senders,
       ommers: message.ommers.map(headerFromRlp),
@@ -120,12 +125,24 @@ export function decodeFrame(bytes: Uint8Array, compressor: Compressor, digests: 
     ...(message.before && {
       before: decodeBefore(openSection(message.before, 'values before', compressor, digests), delta),
     }),
+    ...(message.accessList && { accessList: openAccessList(message.accessList, header, compressor) }),
     senders: message.sendersClaimed ? 'claimed' : 'recovered',
     source: enumName(SOURCES, message.source, 'source'),
     level: level(message.level),
     ...(message.withoutRules && { withoutRules: true }),
     ...(clientJson && { clientJson: parseClientJson(fromUtf8(clientJson), transactions.length) }),
   }
+}
+
+/** Decompresses a block access list, and throws unless it is the one that the header commits to. */
+function openAccessList(
+  section: Section,
+  { blockAccessListHash }: Header,
+  compressor: Compressor,
+): Uint8Array {
+  if (blockAccessListHash === undefined || !equalBytes(section.digest, blockAccessListHash))
+    throw malformed('the header does not commit to the access list')
+  return openSection(section, 'entries of the access list', compressor, 'check')
 }
 
 /** Returns `bytes`, and throws if they are not valid RLP. */

@@ -110,6 +110,11 @@ export interface Frame {
    */
   readonly before?: ValuesBefore
   /**
+   * The RLP of the block access list (EIP-7928), which the header commits to. Present from Amsterdam on, if the
+   * master executed the block and the list shows all its state changes.
+   */
+  readonly accessList?: Uint8Array
+  /**
    * How the senders were obtained. `recovered` means from their signatures.
    *
    * `claimed` senders may have come from the node, and executing the block has verified them. In a frame with

@@ -7,6 +7,7 @@ import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { type Block, type Frame, refOf, type Source } from '#ethereum/chain/block/frame.ts'
 import { type Difference, compareField } from '#ethereum/chain/block/difference.ts'
 import type { Witness } from '#ethereum/chain/block/witness.ts'
+import { hasOnlyListedChanges } from '#ethereum/chain/delta/block-access-list.ts'
 import type { Delta } from '#ethereum/chain/delta/delta.ts'
 import { valuesBefore } from '#ethereum/chain/delta/values-before.ts'
 import type { Rules } from '#ethereum/chain/fork/rules.ts'
@@ -75,7 +76,7 @@ export function stateBefore(
 /** Builds the frame of a block whose root is proven. `view` is the state before the block. */
 export function frameOf(
   block: Block,
-  { receipts, encodedReceipts, delta, deltaHash }: ExecutedBlock,
+  { receipts, encodedReceipts, delta, deltaHash, accessList }: ExecutedBlock,
   { view, source }: { readonly view: StateView; readonly source: Source },
 ): Frame {
   const before = valuesBefore(delta, view)
@@ -86,6 +87,7 @@ export function frameOf(
     delta,
     deltaHash,
     before,
+    ...(accessList && hasOnlyListedChanges(delta, before) && { accessList }),
     source,
     senders: 'claimed',
     level: 'root',

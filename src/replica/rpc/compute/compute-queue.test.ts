@@ -359,10 +359,10 @@ test('a trace past the EVM timeout is stopped for another caller only if no furt
 })
 
 /** A trace of block 1, or of its transaction at `index`. */
-function trace(index?: number, key = 'a'): HeavyCall {
+function trace(index?: number, key = 'a', transactionCount = 2): HeavyCall {
   const use = index === undefined ? 'block' : 'transaction'
   const tracing = { method: 'block', options: [] }
-  return { ...call(0, use), traces: { blocks: [{ number: 1, key }], tracing, use, index } }
+  return { ...call(0, use), traces: { blocks: [{ number: 1, key }], tracing, use, index, transactionCount } }
 }
 
 async function resultsOf(outcomes: readonly Promise<OffloadOutcome>[]): Promise<string[]> {
@@ -399,7 +399,7 @@ test('a burst of hits copies a bounded number of bytes, and the other calls wait
   assert.ok(served > 300 && served < 400, `${served} were served`)
 })
 
-test('the first trace of a transaction runs alone, and the second traces its block', async () => {
+test('in a block of two transactions, the first trace of one runs alone, and the second traces the block', async () => {
   const { rpcThread, worker } = world()
   const { offload } = rpcThread()
   const one = worker()
@@ -409,6 +409,23 @@ test('the first trace of a transaction runs alone, and the second traces its blo
   assert.deepEqual(await resultsOf(outcomes), ['alone', '2', '1'])
   assert.deepEqual(one.methods(), ['transaction', 'block'])
 })
+
+const TRACED_ALONE = {
+  'in order': [0, 1, 2],
+  'at random': [17, 0, 33, 9, 1, 25, 17, 38, 4, 21],
+}
+for (const [order, indexes] of Object.entries(TRACED_ALONE))
+  test(`a block of 40 transactions is traced after ${indexes.length} of them have been requested ${order}`, () => {
+    const { rpcThread, worker } = world()
+    const { offload } = rpcThread()
+    const one = worker()
+    for (const index of indexes) {
+      void offload(trace(index, 'a', 40), HEAD, neverAborted)
+      one.finish('alone')
+    }
+    void offload(trace(3, 'a', 40), HEAD, neverAborted)
+    assert.deepEqual(one.methods(), [...indexes.map(() => 'transaction'), 'block'])
+  })
 
 const FAILED_FILLS: Record<string, (one: ReturnType<ReturnType<typeof world>['worker']>) => void> = {
   fails: (one) => one.finish('an error'),

@@ -122,7 +122,8 @@ export function tracedBlocksOf(call: Call, context: RpcContext, revision: string
       viewAt(context, { kind: 'number', number: number - 1 })
       return { number, key: `${prefix},${storeView.hashAt(number)}` }
     })
-    return { blocks, tracing, use, index }
+    const transactionCount = index === undefined ? undefined : storeView.blockSummary(first)?.transactionCount
+    return { blocks, tracing, use, index, transactionCount }
   } catch {
     return undefined // the call's handler meets the same error, and decides what it means
   }

@@ -3,6 +3,7 @@
  * (eth/tracers/api.go).
  */
 import type { Address } from '#ethereum/chain/block/block-ref.ts'
+import { AccessListState } from '#ethereum/chain/delta/block-access-list.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import { headerDifference } from '#ethereum/chain/header/header-rules.ts'
 import { recoverSender } from '#ethereum/chain/transaction/sender.ts'
@@ -28,6 +29,7 @@ import {
   requireTrustedState,
 } from '#replica/rpc/view/rpc-context.ts'
 import { requireRules, rulesOfBlock } from '#replica/rpc/view/block-rules.ts'
+import { FIRST_RECEIPT, skipReceipts } from '#store/codec/receipt.ts'
 import { type Group, GROUP_TRANSACTIONS } from '#store/rows/body-rows.ts'
 import { createDeadline } from './deadline.ts'
 import { firstUncached, resumeReplay } from './resume-replay.ts'
@@ -59,9 +61,9 @@ export function stateAfter(context: RpcContext, number: number, calls: readonly 
 /**
  * Loads what a replay needs: the block, its fork rules and the state to start from.
  *
- * @param options.index the only transaction of interest. If the changes of the transactions before it are
- * cached (resume-replay.ts), the replay starts after those, and its block has only the transactions from
- * there to this one.
+ * @param options.index the only transaction of interest. The replay starts at it if the block's access list
+ * is stored, and otherwise after the transactions whose changes are cached (resume-replay.ts). Its block has
+ * only the transactions from there to this one.
  */
 export function replayOf(
   context: RpcContext,
@@ -90,22 +92,39 @@ export function replayOf(
   const count = storeView.blockSummary(number)?.transactionCount
   if (header === undefined || count === undefined) throw prunedHistory(context)
 
+  const rules = rulesOfBlock(context, number, header.timestamp)
+  const wanted = Math.min(index ?? 0, count)
+  const list = index === undefined ? undefined : accessListOf(context, header)
+  const from = list === undefined ? firstUncached(context.cache, header.hash, wanted) : wanted
+
   // Load the whole block if its witness has just been fetched from a node, to supply state that the replica
   // lacks. The witness is requested only once, so the whole block must run on it, to store all the state that
   // it proves.
-  const range =
-    index === undefined || context.supplied?.kind === 'witness'
-      ? { from: 0, to: count }
-      : { from: firstUncached(context.cache, header.hash, index), to: Math.min(index + 1, count) }
-  const block = readTransactions(context, header, range)
-
-  const replay = { block, view, pace, rules: rulesOfBlock(context, number, header.timestamp) }
+  const isWhole = index === undefined || context.supplied?.kind === 'witness'
+  const range = isWhole ? { from: 0, to: count } : { from, to: Math.min(wanted + 1, count) }
+  const replay = { block: readTransactions(context, header, range), view, pace, rules }
   prefetchReplay(context, replay, range.from)
-  return resumeReplay(
-    context,
-    { ...replay, view: stateOfBlock(context, replay) },
-    Math.min(index ?? 0, count),
-  )
+
+  const parentState = stateOfBlock(context, replay)
+  if (list === undefined) return resumeReplay(context, { ...replay, view: parentState }, wanted)
+  return {
+    ...replay,
+    view: new AccessListState(parentState, list, wanted),
+    startIndex: wanted,
+    logsBefore: countLogsBefore(context, number, wanted),
+  }
+}
+
+/** Returns a block's access list (EIP-7928), or undefined if the store has none. */
+function accessListOf({ cache, storeView }: RpcContext, header: Header): Uint8Array | undefined {
+  if (header.blockAccessListHash === undefined) return undefined
+  return cache.get(`access list ${header.hash}`, () => storeView.accessList(header.number))
+}
+
+function countLogsBefore({ storeView }: RpcContext, number: number, index: number): number {
+  const receipts = storeView.receiptList(number)
+  assert(receipts !== undefined, 'a stored block has its receipts')
+  return skipReceipts(receipts, FIRST_RECEIPT, index).firstLogIndex
 }
 
 /** Decodes the transactions `[from, to)` of a stored block. They keep their indexes, so the arrays start with holes. */

@@ -232,6 +232,7 @@ function facade(underlying: Underlying, fields = underlying.current): StoreView 
     blockSummary: (number) => underlying.current.blockSummary(kept(number)),
     visitTransactions: (number, visit) => underlying.current.visitTransactions(kept(number), visit),
     transactionGroup: (number, group) => underlying.current.transactionGroup(kept(number), group),
+    accessList: (number) => underlying.current.accessList(kept(number)),
     logContext(number) {
       const location = derived(underlying, (from) => from.logContext(kept(number)))
       const first = location()

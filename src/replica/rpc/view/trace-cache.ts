@@ -2,10 +2,10 @@
  * The trace cache: keeps the output of a tracer for a whole block, with the position of each transaction's part. A
  * replica has one, in its compute queue, which asks it what each trace call should do next.
  *
- * A request for a whole block *fills* the cache as it runs. The first request for only a part of a block,
- * such as one transaction, runs without the cache, because it may be the only request for that block. The
- * second such request traces the whole block. If that fails, or the output is too large, the requests for
- * that block run without the cache for a while, so that each gets its own result or error.
+ * A request for a whole block *fills* the cache as it runs. A request for only a part of a block runs by
+ * itself, until the earlier ones show that tracing the whole block pays (`isWorthFilling`). If a fill fails,
+ * or its output is too large, the requests for that block run without the cache for a while, so that each
+ * gets its own result or error.
  *
  * A key contains the block's hash, so a reorg invalidates nothing.
  */
@@ -20,6 +20,10 @@ import type { ResponseItem } from '#ethereum/rpc/server/response.ts'
 
 /** The number of blocks for which the cache remembers an earlier request or a failure. */
 const MARKS_MAX = 256
+/** A caller that has requested this many transactions from the start of a block will probably request all. */
+const LEADING_TRANSACTIONS = 3
+/** Tracing this share of a block's transactions one by one costs about as much as tracing the block. */
+const SHARE_BEFORE_FILL = 1 / 4
 /**
  * The delay before a block whose fill has failed is tried again. The failure may be due to load or to one
  * caller's deadline.
@@ -59,8 +63,9 @@ export interface TracedBlocks {
    * blocks.
    */
   readonly use: 'block' | 'transaction' | 'list' | 'input'
-  /** The position of the transaction, if the call has one. */
+  /** The position of the transaction, if the call has one, and the number of transactions in its block. */
   readonly index?: number | undefined
+  readonly transactionCount?: number | undefined
 }
 
 /** Where the trace of each transaction starts and ends in the output, in bytes: two numbers for each. */
@@ -92,10 +97,18 @@ interface Entry {
   readonly spans: Uint32Array
 }
 
+/** What is known of a block that has been requested, but is not cached. */
+interface Mark {
+  /** The number of requests that have run without the cache. */
+  requests: number
+  /** Which of the block's first `LEADING_TRANSACTIONS` they were for. */
+  readonly leading: Set<number>
+  fillableFromMs: number
+}
+
 export class TraceCache {
   readonly #entries: LRUCache<string, Entry>
-  /** The blocks that have been requested, each with the time from which it may be filled. */
-  readonly #marks = new LRUCache<string, number>({ max: MARKS_MAX })
+  readonly #marks = new LRUCache<string, Mark>({ max: MARKS_MAX })
   readonly #clock: Clock
   readonly #entryBytesMax: number
   readonly #metrics: ReturnType<typeof declareMetrics>
@@ -115,13 +128,14 @@ export class TraceCache {
 
   /**
    * Decides what a call does next. It responds from the cache if its result is there. Otherwise it fills the
-   * first of its blocks that is not cached, if it wants that whole block or the block has been requested
-   * before. If no block is to be filled, it runs.
+   * first of its blocks that is not cached, if it wants that whole block or the block is worth
+   * filling. If no block is to be filled, it runs.
    *
    * @param filledTo the last block that the call has filled. Blocks up to it are skipped, so that the call
    * traces none twice.
    */
-  plan(call: Call, { blocks, tracing, use, index }: TracedBlocks, filledTo = 0): TraceStep {
+  plan(call: Call, traced: TracedBlocks, filledTo = 0): TraceStep {
+    const { blocks, tracing, use, index } = traced
     for (const { number, key } of blocks) {
       const entry = this.#entries.get(key)
       if (entry !== undefined && use !== 'input') {
@@ -132,15 +146,15 @@ export class TraceCache {
       }
 
       // Skip a block that is cached, whose fill has recently failed, or that this call has already filled.
-      const fillableFromMs = this.#marks.get(key)
-      if (entry !== undefined || (fillableFromMs ?? 0) > this.#clock.nowMs() || number <= filledTo) continue
+      const mark = this.#marks.get(key)
+      const isPaused = mark !== undefined && mark.fillableFromMs > this.#clock.nowMs()
+      if (entry !== undefined || isPaused || number <= filledTo) continue
 
       if (use === 'block') return { kind: 'fill', key, number, call: undefined }
 
-      // For a part of a block, trace the whole block only if it has been requested before.
-      const wasRequested = fillableFromMs !== undefined
+      if (mark === undefined || !isWorthFilling(mark, traced)) continue
       const whole = { ...call, method: tracing.method, params: [quantityText(number), ...tracing.options] }
-      if (wasRequested) return { kind: 'fill', key, number, call: whole }
+      return { kind: 'fill', key, number, call: whole }
     }
     return { kind: 'run' }
   }
@@ -156,7 +170,7 @@ export class TraceCache {
 
       const entry = this.#entries.peek(key)
       if (entry !== undefined && use === 'input') lists.set(number, listOf(entry, index))
-      else if (!this.#marks.has(key)) this.#marks.set(key, 0)
+      else this.#countRequest(key, index)
       this.#metrics.lookups.add(1, lists.has(number) ? HIT : MISS)
     }
     return lists
@@ -166,7 +180,7 @@ export class TraceCache {
   finish({ key }: Fill, item?: ResponseItem, spans?: Spans): void {
     const output = item?.kind === 'encoded' ? item.parts[1] : undefined
     if (spans === undefined || !(output instanceof Uint8Array) || output.length > this.#entryBytesMax) {
-      this.#marks.set(key, this.#clock.nowMs() + RETRY_AFTER_MS)
+      this.#markOf(key).fillableFromMs = this.#clock.nowMs() + RETRY_AFTER_MS
       return
     }
 
@@ -174,6 +188,18 @@ export class TraceCache {
     this.#entries.set(key, entry, { size: ENTRY_BYTES + key.length + output.length + entry.spans.byteLength })
     this.#marks.delete(key)
     this.#metrics.size.set(this.#entries.calculatedSize)
+  }
+
+  #countRequest(key: string, index: number | undefined): void {
+    const mark = this.#markOf(key)
+    mark.requests++
+    if (index !== undefined && index < LEADING_TRANSACTIONS) mark.leading.add(index)
+  }
+
+  #markOf(key: string): Mark {
+    const mark = this.#marks.get(key) ?? { requests: 0, leading: new Set(), fillableFromMs: 0 }
+    this.#marks.set(key, mark)
+    return mark
   }
 
   /** Returns whether the rate limit allows a response of this size, and charges it if so. */
@@ -185,6 +211,15 @@ export class TraceCache {
     this.#copiedUntilMs = Math.max(this.#copiedUntilMs, nowMs) + bytes / COPIES.bytesPerMs
     return true
   }
+}
+
+/**
+ * Decides whether a request for a part of a block traces all of it. It does if a caller is going through the
+ * block in order, or if the requests so far have cost as much as that would. A call without a transaction
+ * replays the whole block anyway, so for it one earlier request is enough.
+ */
+function isWorthFilling({ requests, leading }: Mark, { transactionCount = 0 }: TracedBlocks): boolean {
+  return leading.size === LEADING_TRANSACTIONS || requests >= transactionCount * SHARE_BEFORE_FILL
 }
 
 /** Returns the part of an entry for the transaction at `index`, or the whole entry if there is no index. */

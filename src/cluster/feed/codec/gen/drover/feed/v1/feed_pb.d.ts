@@ -1034,6 +1034,14 @@ export declare type Frame = Message<"drover.feed.v1.Frame"> & {
    * @generated from field: repeated bytes extra_elements = 14;
    */
   extraElements: Uint8Array[];
+
+  /**
+   * Contains the RLP of the block access list (EIP-7928), so its digest is the header's blockAccessListHash. Present
+   * from Amsterdam on, if the master executed the block and the list shows all its state changes.
+   *
+   * @generated from field: drover.feed.v1.Section access_list = 15;
+   */
+  accessList?: Section | undefined;
 };
 
 /**
