@@ -4,7 +4,10 @@ import type { Block } from '#ethereum/chain/block/frame.ts'
 import type { JsonObject } from '#ethereum/chain/codec/json-fields.ts'
 import type { Receipt } from '#ethereum/chain/transaction/receipt.ts'
 import { isOpaque, type Transaction } from '#ethereum/chain/transaction/transaction.ts'
-import { blockJson, quantityText, receiptJson, transactionJson } from '#ethereum/rpc/encode/encode.ts'
+import { blockJson } from '#ethereum/rpc/encode/block-bytes.ts'
+import { quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { receiptJson } from '#ethereum/rpc/encode/receipt-bytes.ts'
+import { transactionJson } from '#ethereum/rpc/encode/transaction-bytes.ts'
 import { NEW_FIELD, NEW_TYPE } from './fork.ts'
 
 export interface BlockJson {

@@ -6,7 +6,7 @@ import type { Transaction } from '#ethereum/chain/transaction/transaction.ts'
 import { ENODE } from '#ethereum/devp2p/testing/snap-node.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { fromHex, toHex } from '#base/lib/bytes.ts'
-import { logJson, blockInfoOf } from '#ethereum/rpc/encode/encode.ts'
+import { logJson, createLogContext } from '#ethereum/rpc/encode/receipt-bytes.ts'
 import type { BuiltBlock } from './block-builder.ts'
 import { ancestorAt, type ClientView } from './consensus.ts'
 import { CHAIN_ID, CONFIG } from './genesis.ts'
@@ -121,7 +121,11 @@ function logsOf(block: BuiltBlock | undefined): Outcome {
   })
   return JSON.stringify(
     all.map(({ log, transaction, i }, index) =>
-      logJson(log, blockInfoOf(block.header), toHex(transaction.hash), i, index),
+      logJson(log, createLogContext(block.header), {
+        transactionHash: transaction.hash,
+        transactionIndex: i,
+        logIndex: index,
+      }),
     ),
   )
 }

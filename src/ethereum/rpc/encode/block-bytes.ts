@@ -1,26 +1,27 @@
-/**
- * Fast path that encodes blocks directly as JSON bytes. It must produce the same fields in the same order as
- * the reference encoder, `blockJson` in encode.ts.
- */
-import type { Withdrawal } from '#ethereum/chain/block/frame.ts'
-import type { Header } from '#ethereum/chain/header/header.ts'
+/** Encodes blocks as JSON in the format of geth 1.17. */
+import type { Block } from '#ethereum/chain/block/frame.ts'
+import { toHex } from '#base/lib/bytes.ts'
 import { type Pace, unpaced } from '#base/lib/pace.ts'
-import { headerJson, withdrawalJson } from './encode.ts'
+import { type BlockData, blockFields, type Json } from './encode.ts'
 import type { EncodedResult } from '#ethereum/rpc/server/response.ts'
-import { encodedJson, JSON_TEXT, type JsonBytes, memberNames } from './json-bytes.ts'
-import { type TransactionContext, createTransactionContext, writeTransaction } from './transaction-bytes.ts'
+import { encodedJson, JSON_TEXT, type JsonBytes } from './json-bytes.ts'
+import {
+  type TransactionContext,
+  createTransactionContext,
+  transactionJson,
+  writeTransaction,
+} from './transaction-bytes.ts'
+
+const TRANSACTIONS_START = '"transactions":['
+const HASH_BYTES = 32
 
 /** A block with only the hashes of its transactions. */
-export interface BlockWithHashes {
-  readonly header: Header
+export interface BlockWithHashes extends BlockData {
   /**
    * The transaction hashes. An element may hold several in a row, because creating a subarray for each hash
    * costs as much as encoding it.
    */
   readonly hashes: readonly Uint8Array[]
-  readonly ommers: readonly Header[]
-  readonly withdrawals?: readonly Withdrawal[]
-  readonly size: number
 }
 
 /** A block whose transactions are still in their canonical encoding. */
@@ -39,24 +40,26 @@ export interface RawBlockData extends BlockWithHashes {
  * @param pace called before each full transaction; it may throw to stop the encoding
  */
 export function encodedBlock(block: BlockWithHashes | RawBlockData, pace: Pace = unpaced): EncodedResult {
-  const { header, hashes, ommers, size, withdrawals } = block
+  const fields = JSON.stringify(blockFields(block))
+  const transactionsAt = fields.indexOf(TRANSACTIONS_START) + TRANSACTIONS_START.length
   return encodedJson((out) => {
-    // Write the header without its closing brace, and later the uncles and withdrawals without an opening
-    // one, so that they form one object.
-    out.text(JSON.stringify(headerJson(header)).slice(0, -1))
-    out.put(N.size).integer(size).put(N.transactions).put(JSON_TEXT.openList)
+    out.text(fields.slice(0, transactionsAt))
     if ('transactions' in block) writeTransactions(out, block, pace)
-    else writeHashes(out, hashes)
-
-    const tail = {
-      uncles: ommers.map(({ hash }) => hash),
-      ...(withdrawals && { withdrawals: withdrawals.map(withdrawalJson) }),
-    }
-    out.text(`],${JSON.stringify(tail).slice(1)}`)
+    else writeHashes(out, block.hashes)
+    out.text(fields.slice(transactionsAt))
   })
 }
-const N = memberNames('size', 'transactions')
-const HASH_BYTES = 32
+
+/** Returns the fields of a decoded block, with full transactions or their hashes. */
+export function blockJson(block: Block & BlockData, form: 'full' | 'hashes'): Record<string, Json> {
+  const { header, senders } = block
+  const transactions = block.transactions.map((transaction, i) =>
+    form === 'full'
+      ? transactionJson(transaction, senders[i] as Uint8Array, header, i)
+      : toHex(transaction.hash),
+  )
+  return Object.assign(blockFields(block), { transactions })
+}
 
 /** Writes hashes as the elements of a JSON array. */
 export function writeHashes(out: JsonBytes, hashes: readonly Uint8Array[]): void {

@@ -1,32 +1,21 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import * as fc from 'fast-check'
+import { formatLog, formatTransactionReceipt } from 'viem'
 import '#test/support/wasm.ts'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import { anyTransaction } from '#ethereum/chain/testing/any-transaction.ts'
 import { decodeTransaction, encodeTransaction } from '#ethereum/chain/transaction/transaction-rlp.ts'
+import { transactionFromJson } from '#ethereum/chain/transaction/transaction-json.ts'
+import type { Transaction } from '#ethereum/chain/transaction/transaction.ts'
+import { logsBloom } from '#ethereum/chain/transaction/bloom.ts'
 import type { Log } from '#ethereum/chain/transaction/receipt.ts'
 import { bigintTo, concatBytes, fromUtf8, toHex } from '#base/lib/bytes.ts'
-import {
-  type Json,
-  logJson,
-  blockInfoOf,
-  quantityOfBytes,
-  quantityText,
-  receiptJson,
-  transactionJson,
-} from './encode.ts'
+import { quantityOfBytes, quantityText } from './encode.ts'
 import { JsonBytes } from './json-bytes.ts'
-import {
-  createLogContext,
-  type RawLog,
-  createReceiptContext,
-  writeLog,
-  writeRawLog,
-  writeReceipt,
-} from './receipt-bytes.ts'
-import { createTransactionContext, writeTransaction } from './transaction-bytes.ts'
+import { createLogContext, logJson, type RawLog, receiptJson, writeRawLog } from './receipt-bytes.ts'
+import { transactionJson } from './transaction-bytes.ts'
 
 const bytes = (length: number): fc.Arbitrary<Uint8Array> =>
   fc.uint8Array({ minLength: length, maxLength: length })
@@ -67,45 +56,65 @@ function written(write: (out: JsonBytes) => void): string {
   return fromUtf8(out.copy())
 }
 
-const text = (value: Json): string => JSON.stringify(value)
+function priceOf(transaction: Transaction, { baseFeePerGas = 0n }: Header): bigint {
+  if ('gasPrice' in transaction) return transaction.gasPrice
+  const price = baseFeePerGas + transaction.maxPriorityFeePerGas
+  return price < transaction.maxFeePerGas ? price : transaction.maxFeePerGas
+}
 
-test('writeTransaction matches transactionJson for any transaction', async () => {
+/** Returns the fields of `actual` that `expected` names, to compare the two. */
+function fieldsLike(actual: object, expected: object): object {
+  return Object.fromEntries(Object.keys(expected).map((name) => [name, Reflect.get(actual, name)]))
+}
+
+test('the JSON of any transaction decodes to its bytes, and has its price and position', async () => {
   await fc.assert(
     fc.property(anyTransaction, anyHeader, bytes(20), fc.nat(1_000), (unencoded, header, sender, index) => {
       const transaction = decodeTransaction(encodeTransaction(unencoded))
-      const { raw, hash } = transaction
-      assert.equal(
-        written((out) =>
-          writeTransaction(out, createTransactionContext(header), { raw, hash, sender, index }),
-        ),
-        text(transactionJson(transaction, sender, header, index)),
-      )
+      const json = transactionJson(transaction, sender, header, index)
+      assert.deepEqual(transactionFromJson(json), transaction)
+
+      const expected = {
+        blockHash: header.hash,
+        blockNumber: quantityText(header.number),
+        blockTimestamp: quantityText(header.timestamp),
+        transactionIndex: quantityText(index),
+        from: toHex(sender),
+        gasPrice: quantityText(priceOf(transaction, header)),
+        chainId: transaction.chainId === undefined ? undefined : quantityText(transaction.chainId),
+        yParity: transaction.type === 0 ? undefined : quantityText(transaction.v),
+      }
+      assert.deepEqual(fieldsLike(json, expected), expected)
     }),
     { numRuns: 500 },
   )
 })
 
-test('the byte encoding of a log matches logJson', async () => {
+test('a log has the same JSON whether it is decoded or in its row, and viem reads it back', async () => {
+  const position = fc.record({
+    transactionHash: bytes(32),
+    transactionIndex: fc.nat(300),
+    logIndex: fc.nat(3_000),
+  })
   await fc.assert(
-    fc.property(
-      anyLog,
-      anyHeader,
-      bytes(32),
-      fc.nat(300),
-      fc.nat(3_000),
-      (log, header, hash, index, logIndex) => {
-        const at = { transactionHash: hash, transactionIndex: index, logIndex }
-        const expected = text(logJson(log, blockInfoOf(header), toHex(hash), index, logIndex))
-        assert.equal(
-          written((out) => writeLog(out, createLogContext(header), log, at)),
-          expected,
-        )
-        assert.equal(
-          written((out) => writeRawLog(out, createLogContext(header), inARow(log), at)),
-          expected,
-        )
-      },
-    ),
+    fc.property(anyLog, anyHeader, position, (log, header, at) => {
+      const json = logJson(log, createLogContext(header), at)
+      assert.equal(
+        written((out) => writeRawLog(out, createLogContext(header), inARow(log), at)),
+        JSON.stringify(json),
+      )
+      assert.deepEqual(formatLog(json), {
+        ...at,
+        address: toHex(log.address),
+        topics: log.topics.map((topic) => toHex(topic)),
+        data: toHex(log.data),
+        blockHash: header.hash,
+        blockNumber: BigInt(header.number),
+        blockTimestamp: BigInt(header.timestamp),
+        transactionHash: toHex(at.transactionHash),
+        removed: false,
+      })
+    }),
   )
 })
 
@@ -120,7 +129,7 @@ function inARow({ address, topics, data }: Log): RawLog {
   return { bytes, topicCount: topics.length, ...offsets }
 }
 
-test('writeReceipt matches receiptJson for any receipt', async () => {
+test('viem reads the values of any receipt back', async () => {
   const more = fc.record({
     sender: bytes(20),
     index: fc.nat(300),
@@ -131,10 +140,32 @@ test('writeReceipt matches receiptJson for any receipt', async () => {
       const transaction = decodeTransaction(encodeTransaction(unencoded))
       const { contractAddress, ...always } = found
       const receipt = contractAddress === undefined ? always : { ...always, contractAddress }
-      const { raw, hash } = transaction
-      assert.equal(
-        written((out) => writeReceipt(out, createReceiptContext(header), { raw, hash, receipt, ...rest })),
-        text(receiptJson({ header, transaction, receipt, ...rest })),
+      const read = formatTransactionReceipt(receiptJson({ header, transaction, receipt, ...rest }))
+
+      const { outcome, logs, firstLogIndex } = receipt
+      const blobs =
+        transaction.type === 3 && rest.blobGasPrice !== undefined
+          ? transaction.blobVersionedHashes
+          : undefined
+      const expected = {
+        transactionHash: toHex(transaction.hash),
+        transactionIndex: rest.index,
+        from: toHex(rest.sender),
+        to: transaction.to === undefined ? null : toHex(transaction.to),
+        gasUsed: receipt.gasUsed,
+        cumulativeGasUsed: receipt.cumulativeGasUsed,
+        contractAddress: contractAddress === undefined ? null : toHex(contractAddress),
+        logsBloom: toHex(logsBloom(logs)),
+        effectiveGasPrice: priceOf(transaction, header),
+        status: 'status' in outcome ? ['reverted', 'success'][outcome.status] : null,
+        root: 'stateRoot' in outcome ? toHex(outcome.stateRoot) : undefined,
+        blobGasUsed: blobs && BigInt(blobs.length) << 17n,
+        blobGasPrice: blobs && rest.blobGasPrice,
+      }
+      assert.deepEqual(fieldsLike(read, expected), expected)
+      assert.deepEqual(
+        read.logs.map(({ logIndex, data }) => [logIndex, data]),
+        logs.map(({ data }, i) => [firstLogIndex + i, toHex(data)]),
       )
     }),
     { numRuns: 300 },

@@ -2,16 +2,17 @@
 import { type Dialect, inDialect } from '#ethereum/chain/dialect.ts'
 import type { Transaction } from '#ethereum/chain/transaction/transaction.ts'
 import { toHex } from '#base/lib/bytes.ts'
-import { type Json, quantityText, typedFields } from './encode.ts'
+import { type Json, quantityText } from './encode.ts'
+import { typedFields } from './transaction-bytes.ts'
 
 /**
  * Encodes an unsigned transaction as `{ raw, tx }`, where `tx` has the JSON form of geth's
  * `types.Transaction`.
  */
 export function filledTransactionJson(t: Transaction, dialect: Dialect): Json {
-  // geth writes null for the fee fields that a type does not use, and omits the chain id of a legacy transaction.
+  // geth writes null for the fee fields that a type does not use.
   const unset = inDialect(dialect, 'noNullFees') ? undefined : null
-  const typed = t.type === 0 && unset === null ? {} : typedFields(t)
+  const typed = typedFields(t.raw)
 
   // Omit an empty authorization list, as Go does. Only a transaction that is not mined can have one.
   if (t.type === 4 && t.authorizationList.length === 0) delete typed['authorizationList']

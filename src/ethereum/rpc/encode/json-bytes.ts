@@ -4,8 +4,9 @@
  * responsible for valid JSON, including commas.
  */
 import { assert } from '#base/lib/assert.ts'
-import { release, shortLivedCopy, shortLivedUtf8, utf8 } from '#base/lib/bytes.ts'
+import { fromUtf8, release, shortLivedCopy, shortLivedUtf8, utf8 } from '#base/lib/bytes.ts'
 import { EncodedResult } from '#ethereum/rpc/server/response.ts'
+import type { Json } from './encode.ts'
 
 /** The smallest initial size of a buffer. */
 const FIRST_BYTES = 4_096
@@ -75,6 +76,7 @@ export const JSON_TEXT = {
   comma: literal(','),
   openList: literal('['),
   closeList: literal(']'),
+  open: literal('{'),
   close: literal('}'),
   address: literal('{"address":'),
 }
@@ -95,6 +97,11 @@ export function jsonBytes(write: (out: JsonBytes) => void): Uint8Array {
   } finally {
     returnToPool(out)
   }
+}
+
+/** Returns the object that `write` writes, for a caller that compares or changes its fields. */
+export function parsedJson(write: (out: JsonBytes) => void): Record<string, Json> {
+  return JSON.parse(fromUtf8(jsonBytes(write))) as Record<string, Json>
 }
 
 /**
@@ -240,9 +247,9 @@ export class JsonBytes {
     return at + 2
   }
 
-  /** Writes a non-negative integer as `"0x…"`. */
+  /** Writes an integer as `quantityText` does. Only the gas of a receipt of unknown layout can be negative. */
   integer(value: number | bigint): this {
-    if (value > Number.MAX_SAFE_INTEGER) return this.text(`"0x${value.toString(16)}"`)
+    if (value > Number.MAX_SAFE_INTEGER || value < 0) return this.text(`"0x${value.toString(16)}"`)
     const number = Number(value)
     const high = Math.floor(number / TWO_TO_28)
     const low = number - high * TWO_TO_28

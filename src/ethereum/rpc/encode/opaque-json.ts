@@ -10,7 +10,7 @@
  * overridden.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
-import type { FieldChanges } from '#ethereum/chain/block/client-json.ts'
+import type { FieldChanges, LogChanges } from '#ethereum/chain/block/client-json.ts'
 import { envelopeType } from '#ethereum/chain/block/envelope.ts'
 import type { JsonObject } from '#ethereum/chain/codec/json-fields.ts'
 import { decodeRlp } from '#ethereum/chain/codec/rlp.ts'
@@ -23,17 +23,15 @@ import { bloomIn } from '#ethereum/chain/transaction/receipt-rlp.ts'
 import { hasMessage, systemTypeOf } from '#ethereum/chain/transaction/system-types.ts'
 import { isOpaque, isSystem } from '#ethereum/chain/transaction/transaction.ts'
 import { toHex } from '#base/lib/bytes.ts'
+import { type BlockData, blockFields, headerJson, quantityText, systemFields } from './encode.ts'
 import {
-  type BlockData,
-  headerJson,
+  type ChangedLogFields,
+  createLogContext,
   logJson,
-  quantityText,
   type ReceiptData,
   receiptJson,
-  systemFields,
-  transactionJson,
-  withdrawalJson,
-} from './encode.ts'
+} from './receipt-bytes.ts'
+import { transactionJson } from './transaction-bytes.ts'
 
 /** An object as Drover encodes it. */
 export interface OwnJson {
@@ -96,17 +94,9 @@ export function ownHeader(header: Header): OwnJson {
 }
 
 /** Encodes a block as the result of `eth_getBlockBy*`, but with an empty list of transactions. */
-export function ownBlock(
-  block: Omit<BlockData, 'transactions' | 'senders'> & { readonly extraElements?: unknown },
-): OwnJson {
-  const { header, ommers, withdrawals, size } = block
-  const json = {
-    ...headerJson(header),
-    size: quantityText(size),
-    transactions: [],
-    uncles: ommers.map(({ hash }) => hash),
-    ...(withdrawals && { withdrawals: withdrawals.map(withdrawalJson) }),
-  }
+export function ownBlock(block: BlockData & { readonly extraElements?: unknown }): OwnJson {
+  const { header, withdrawals } = block
+  const json = blockFields(block)
 
   const { allows } = withMovableFields(
     header,
@@ -185,7 +175,7 @@ export type OpaqueReceiptData = Omit<ReceiptData, 'blobGasPrice'>
 /** Encodes a receipt as the result of `eth_getTransactionReceipt`, with `logs` as Drover encodes them. */
 export function ownReceipt(data: OpaqueReceiptData): OwnJson {
   const { transaction, receipt } = data
-  const json = receiptJson({ ...data, blobGasPrice: undefined }) as JsonObject
+  const json = receiptJson({ ...data, blobGasPrice: undefined })
 
   const unproven = ['gasUsed', 'effectiveGasPrice', 'contractAddress']
   if (!hasMessage(transaction)) unproven.push('from', 'to', 'type')
@@ -207,14 +197,25 @@ export function ownLog(json: JsonObject): OwnJson {
   return ownJson(json, LOG)
 }
 
-/**
- * Formats the timestamp of a log, and the fields that the node adds to it, as JSON members in ASCII. Each begins
- * with a comma.
- */
-export function changedLogFields(timestamp: number, changes: FieldChanges): string {
-  const block = { blockHash: '0x' as BlockHash, blockNumber: 0, timestamp }
-  const own = logJson({ address: NO_BYTES, topics: [], data: NO_BYTES }, block, '0x', 0, 0) as JsonObject
+/** Returns the members that the node has in place of the timestamp of a block's logs, if the block has such changes. */
+export function changedLogFields(
+  timestamp: number,
+  changes: LogChanges | undefined,
+): ChangedLogFields | undefined {
+  if (changes === undefined) return undefined
 
+  const context = createLogContext({ hash: '0x' as BlockHash, number: 0, timestamp })
+  const at = { transactionHash: NO_BYTES, transactionIndex: 0, logIndex: 0 }
+  const own = logJson({ address: NO_BYTES, topics: [], data: NO_BYTES }, context, at)
+  const { logs, eachLog } = changes
+  return {
+    ofAll: logMembers(own, logs),
+    ofEach: eachLog && ((logIndex) => logMembers(own, eachLog[logIndex] ?? {})),
+  }
+}
+
+/** Formats the timestamp of a log, and the fields that the node adds to it, as JSON members in ASCII. */
+function logMembers(own: JsonObject, changes: FieldChanges): string {
   return Object.entries(withChanges(ownLog(own), changes))
     .filter(
       ([name, value]) => value !== undefined && (name === 'blockTimestamp' || !Object.hasOwn(own, name)),

@@ -1,18 +1,14 @@
-/**
- * Fast path that encodes receipts and logs directly as JSON bytes. It must produce the same fields in the
- * same order as the reference encoders, `receiptJson` and `logJson` in encode.ts.
- */
-import type { LogChanges } from '#ethereum/chain/block/client-json.ts'
+/** Encodes receipts and logs as JSON in the format of geth 1.17. */
 import { addLogs, BLOOM_BYTES } from '#ethereum/chain/transaction/bloom.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
-import type { Log } from '#ethereum/chain/transaction/receipt.ts'
+import type { Log, Receipt } from '#ethereum/chain/transaction/receipt.ts'
 import { GAS_PER_BLOB } from '#ethereum/chain/block/verify-block.ts'
-import { fieldsJson, receiptJson, type ReceiptData } from './encode.ts'
-import { JSON_TEXT, type JsonBytes, type Literal, literal, memberNames } from './json-bytes.ts'
-import { changedLogFields } from './opaque-json.ts'
-import { blobCount, writePriceOf, writeRecipientOf } from './transaction-bytes.ts'
+import { fieldsJson, type Json } from './encode.ts'
+import { JSON_TEXT, type JsonBytes, type Literal, literal, memberNames, parsedJson } from './json-bytes.ts'
+import { blobCount, inEthereumLayout, writePriceOf, writeRecipientOf } from './transaction-bytes.ts'
 import type { RpcFields } from '#ethereum/chain/transaction/system-type.ts'
 import { systemTypeOf } from '#ethereum/chain/transaction/system-types.ts'
+import type { Transaction } from '#ethereum/chain/transaction/transaction.ts'
 import { decodeTransaction } from '#ethereum/chain/transaction/transaction-rlp.ts'
 
 const N = memberNames(
@@ -53,34 +49,37 @@ export interface LogContext {
 export interface ReceiptContext extends LogContext {
   readonly receipt: Literal
   readonly baseFee: bigint
-  readonly header: Header
   /** Returns the fields that the chain's rule set adds to the receipt of a raw transaction. */
   readonly fieldsOf: ((raw: Uint8Array) => RpcFields | undefined) | undefined
 }
 
 /**
- * Precomputes the JSON fragments that all logs of a block share.
- *
- * @param block.changes how the node's JSON for the logs differs from Drover's. Only a block whose chain rules
- * Drover does not know has them.
+ * The JSON members that replace a log's `blockTimestamp`, each preceded by a comma, in a block whose chain rules
+ * Drover does not know.
  */
-export function createLogContext({
-  hash,
-  number,
-  timestamp,
-  changes,
-}: Pick<Header, 'hash' | 'number' | 'timestamp'> & {
-  readonly changes?: LogChanges | undefined
-}): LogContext {
+export interface ChangedLogFields {
+  readonly ofAll: string
+  /** Present if they differ from log to log. */
+  readonly ofEach: ((logIndex: number) => string) | undefined
+}
+
+/** The fields that a log reports of its block. */
+export type LogBlock = Pick<Header, 'hash' | 'number' | 'timestamp'>
+
+/** Precomputes the JSON fragments that all logs of a block share. */
+export function createLogContext(
+  { hash, number, timestamp }: LogBlock,
+  changed?: ChangedLogFields,
+): LogContext {
   const block = `"0x${number.toString(16)}"`
   const time = `"0x${timestamp.toString(16)}"`
   const around = (fields: string): Literal => literal(`,"blockHash":"${hash}"${fields},"logIndex":`)
-  const each = changes?.eachLog
+  const ofEach = changed?.ofEach
 
   return {
     block: literal(`,"blockNumber":${block},"transactionHash":`),
-    time: around(changes ? changedLogFields(timestamp, changes.logs) : `,"blockTimestamp":${time}`),
-    timeOf: each && ((logIndex) => around(changedLogFields(timestamp, each[logIndex] ?? {}))),
+    time: around(changed?.ofAll ?? `,"blockTimestamp":${time}`),
+    timeOf: ofEach && ((logIndex) => around(ofEach(logIndex))),
   }
 }
 
@@ -88,16 +87,14 @@ export function createLogContext({
 export function createReceiptContext(
   header: Header,
   fieldsOf?: ReceiptContext['fieldsOf'],
-  changes?: LogChanges,
+  changed?: ChangedLogFields,
 ): ReceiptContext {
-  const { hash, number, timestamp } = header
   return {
-    ...createLogContext({ hash, number, timestamp, changes }),
+    ...createLogContext(header, changed),
     receipt: literal(
       `{"blockHash":"${header.hash}","blockNumber":"0x${header.number.toString(16)}","transactionHash":`,
     ),
     baseFee: header.baseFeePerGas ?? 0n,
-    header,
     fieldsOf,
   }
 }
@@ -111,7 +108,7 @@ interface LogPosition {
 }
 
 /** Writes a decoded log as JSON. */
-export function writeLog(
+function writeLog(
   out: JsonBytes,
   context: LogContext,
   { address, topics, data }: Log,
@@ -124,6 +121,11 @@ export function writeLog(
   }
   out.put(JSON_TEXT.closeList).put(N.data).hex(data)
   writeLogEnd(out, context, at)
+}
+
+/** Returns the fields of a log. */
+export function logJson(log: Log, context: LogContext, at: LogPosition): Record<string, Json> {
+  return parsedJson((out) => writeLog(out, context, log, at))
 }
 
 /** A log inside the bytes that a replica has read from its store, with the offsets of its fields. */
@@ -165,27 +167,55 @@ function writeLogEnd(
     .put(isRemoved === true ? REMOVED : NOT_REMOVED)
 }
 
+export interface ReceiptData {
+  readonly header: Header
+  readonly transaction: Transaction
+  readonly sender: Uint8Array
+  readonly index: number
+  readonly receipt: Receipt & {
+    readonly gasUsed: bigint
+    readonly contractAddress?: Uint8Array
+    readonly firstLogIndex: number
+  }
+  /** Wei per blob gas in this block. */
+  readonly blobGasPrice: bigint | undefined
+}
+
 export type ReceiptSource = Omit<ReceiptData, 'header' | 'transaction'> & {
   /** The transaction's canonical bytes, and their hash. */
   readonly raw: Uint8Array
   readonly hash: Uint8Array
-  /** Further JSON members, each preceded by a comma. They are ignored for a system transaction. */
+  /** Further JSON members, each preceded by a comma. */
   readonly added?: string
 }
 
-/**
- * Writes a receipt and its logs as JSON. The receipt of a system transaction, such as an OP Stack deposit,
- * goes through the reference encoder.
- */
+/** Writes a receipt and its logs as the result of `eth_getTransactionReceipt`. */
 export function writeReceipt(out: JsonBytes, context: ReceiptContext, source: ReceiptSource): void {
-  const { raw, hash, sender, index, receipt, blobGasPrice } = source
-  const chainFields = context.fieldsOf?.(raw)
-  if (systemTypeOf(receipt.type)) {
-    const parts = { ...source, header: context.header, transaction: decodeTransaction(raw) }
-    out.text(JSON.stringify({ ...(receiptJson(parts) as object), ...fieldsJson(chainFields ?? {}) }))
-    return
-  }
+  const { raw, receipt } = source
+  writeReceiptOf(
+    out,
+    context,
+    source,
+    systemTypeOf(receipt.type) ? inEthereumLayout(decodeTransaction(raw)) : raw,
+  )
+}
 
+/** Returns the fields of the receipt of a transaction of any type, without those that a chain's rules add. */
+export function receiptJson({ header, transaction, ...rest }: ReceiptData): Record<string, Json> {
+  const source = { ...rest, raw: transaction.raw, hash: transaction.hash }
+  return parsedJson((out) =>
+    writeReceiptOf(out, createReceiptContext(header), source, inEthereumLayout(transaction)),
+  )
+}
+
+/** @param raw the transaction in one of Ethereum's layouts */
+function writeReceiptOf(
+  out: JsonBytes,
+  context: ReceiptContext,
+  source: ReceiptSource,
+  raw: Uint8Array,
+): void {
+  const { hash, sender, index, receipt, blobGasPrice } = source
   out.put(context.receipt).hex(hash).put(N.transactionIndex).integer(index)
   out.put(N.from).hex(sender).put(N.to)
   writeRecipientOf(out, raw)
@@ -209,6 +239,12 @@ export function writeReceipt(out: JsonBytes, context: ReceiptContext, source: Re
     out.put(N.blobGasPrice).integer(blobGasPrice)
   }
 
+  systemTypeOf(receipt.type)?.receiptExtra.forEach((name, i) => {
+    const value = receipt.extra?.[i]
+    if (value !== undefined) out.text(`,"${name}":`).integer(value)
+  })
+
+  const chainFields = context.fieldsOf?.(source.raw)
   if (chainFields !== undefined)
     out.put(JSON_TEXT.comma).text(JSON.stringify(fieldsJson(chainFields)).slice(1, -1))
   if (source.added) out.text(source.added)

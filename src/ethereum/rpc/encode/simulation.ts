@@ -5,7 +5,9 @@ import { blockSize } from '#ethereum/chain/block/block-rlp.ts'
 import type { Log } from '#ethereum/chain/transaction/receipt.ts'
 import { toHex } from '#base/lib/bytes.ts'
 import { CODE } from '#ethereum/rpc/server/errors.ts'
-import { blockJson, type Json, logJson, blockInfoOf, quantityText } from './encode.ts'
+import { blockJson } from './block-bytes.ts'
+import { type Json, quantityText } from './encode.ts'
+import { createLogContext, logJson } from './receipt-bytes.ts'
 import { revertMessage } from './revert.ts'
 
 export interface SimulatedCallData {
@@ -30,16 +32,18 @@ export function simulatedBlockJson(
   transactions: 'full' | 'hashes',
   dialect: Dialect | undefined,
 ): Json {
-  const json = blockJson({ size: blockSize(block), ...block }, transactions) as { [key: string]: Json }
+  const json = blockJson({ size: blockSize(block), ...block }, transactions)
   if (transactions === 'full' && inDialect(dialect, 'noTransactionTimestamp'))
     for (const transaction of json['transactions'] as { [key: string]: Json }[])
       delete transaction['blockTimestamp']
 
-  const blockInfo = blockInfoOf(block.header)
+  const shared = createLogContext(block.header)
   let logIndex = 0
   json['calls'] = calls.map((call, i) => {
-    const hash = toHex(block.transactions[i]?.hash as Uint8Array)
-    const logs = call.logs.map((log) => logJson(log, blockInfo, hash, i, logIndex++))
+    const transactionHash = block.transactions[i]?.hash as Uint8Array
+    const logs = call.logs.map((log) =>
+      logJson(log, shared, { transactionHash, transactionIndex: i, logIndex: logIndex++ }),
+    )
     return callJson(call, logs)
   })
   return json

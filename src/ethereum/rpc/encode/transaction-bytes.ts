@@ -1,18 +1,15 @@
-/**
- * Fast path that encodes transactions as JSON bytes directly from their canonical encoding, without
- * intermediate objects or strings. Tests check that it produces the same fields in the same order as the
- * reference encoder, `transactionJson` in encode.ts.
- */
+/** Encodes transactions as JSON in the format of geth 1.17, directly from their canonical bytes. */
 import { type Dialect, GETH_DIALECT, inDialect } from '#ethereum/chain/dialect.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import { assert } from '#base/lib/assert.ts'
 import { bigintFrom } from '#base/lib/bytes.ts'
-import { JSON_TEXT, type JsonBytes, type Literal, literal, memberNames } from './json-bytes.ts'
+import { JSON_TEXT, type JsonBytes, type Literal, literal, memberNames, parsedJson } from './json-bytes.ts'
 import { RlpScanner } from './rlp-scanner.ts'
-import { systemFields, transactionJson } from './encode.ts'
+import { type Json, quantityText, systemFields } from './encode.ts'
 import type { Receipt } from '#ethereum/chain/transaction/receipt.ts'
 import { systemTypeOf } from '#ethereum/chain/transaction/system-types.ts'
-import { decodeTransaction } from '#ethereum/chain/transaction/transaction-rlp.ts'
+import { isSystem, type Transaction } from '#ethereum/chain/transaction/transaction.ts'
+import { decodeTransaction, encodeTransaction } from '#ethereum/chain/transaction/transaction-rlp.ts'
 
 /** Values that all transactions of a block share. */
 export interface TransactionContext {
@@ -69,7 +66,7 @@ const N = memberNames(
   'storageKeys',
   'address',
 )
-const CHAIN_ID = literal('{"chainId":')
+const CHAIN_ID = literal('"chainId":')
 
 /** The index of each field in the RLP list of a transaction type. */
 interface Layout {
@@ -119,7 +116,7 @@ export interface StoredTransaction {
 /** The offsets of the fields of the transaction that was scanned last. */
 const fields = new RlpScanner()
 
-/** Writes a stored transaction as JSON, with the same output as `transactionJson` in encode.ts. */
+/** Writes a stored transaction as the result of `eth_getTransactionBy*`. */
 export function writeTransaction(
   out: JsonBytes,
   context: TransactionContext,
@@ -145,11 +142,7 @@ export function writeTransaction(
 
   const { v } = layout
   if (type === 0) writeLegacyChainId(out, raw, v)
-  else {
-    out.put(N.chainId)
-    writeField(out, raw, 0)
-    writeTypedFields(out, raw, layout)
-  }
+  else writeTypedFields(out.put(JSON_TEXT.comma), raw, layout)
 
   // Write the signature. The offsets in `fields` are still valid, because `fields.each` does not change them.
   out.put(N.v)
@@ -165,7 +158,35 @@ export function writeTransaction(
   out.put(JSON_TEXT.close)
 }
 
-/** Writes a system transaction with the slower reference encoder, because a block has few of them. */
+/** Returns the fields of a transaction of any type, without those that a system transaction adds. */
+export function transactionJson(
+  transaction: Transaction,
+  sender: Uint8Array,
+  header: Header,
+  index: number,
+): Record<string, Json> {
+  const stored = { raw: inEthereumLayout(transaction), hash: transaction.hash, sender, index }
+  const json = parsedJson((out) => writeTransaction(out, createTransactionContext(header), stored))
+  json['type'] = quantityText(transaction.type)
+  return json
+}
+
+/** Returns the fields that a transaction's type adds to those of an unprotected legacy transaction. */
+export function typedFields(raw: Uint8Array): Record<string, Json> {
+  const { type, layout } = scanTransaction(raw)
+  if (type === 0) return {}
+
+  return parsedJson((out) => {
+    writeTypedFields(out.put(JSON_TEXT.open), raw, layout)
+    out.put(JSON_TEXT.close)
+  })
+}
+
+/** Returns bytes that this file can read: a system transaction is encoded as a legacy one with the same fields. */
+export function inEthereumLayout(transaction: Transaction): Uint8Array {
+  return isSystem(transaction) ? encodeTransaction({ ...transaction, type: 0 }) : transaction.raw
+}
+
 function writeSystemTransaction(
   out: JsonBytes,
   { header, dialect, extraOf }: TransactionContext,
@@ -196,6 +217,7 @@ function scanTransaction(raw: Uint8Array, at = 0): { type: number; layout: Layou
 }
 
 function writeTypedFields(out: JsonBytes, raw: Uint8Array, layout: Layout): void {
+  writeField(out.put(CHAIN_ID), raw, 0)
   if (layout.accessList !== undefined) {
     out.put(N.accessList)
     writeAccessList(out, raw, startOf(layout.accessList), endOf(layout.accessList))
@@ -324,6 +346,7 @@ function writeAuthorizations(out: JsonBytes, raw: Uint8Array, from: number, to: 
     const [chain, address, nonce, parity, r, s] = parts as [Part, Part, Part, Part, Part, Part]
 
     out
+      .put(JSON_TEXT.open)
       .put(CHAIN_ID)
       .quantity(raw, ...chain)
       .put(N.address)

@@ -79,8 +79,11 @@ export function resultText(id: string, result: string): string {
 }
 
 /** Formats a success response like {@link resultText}, for a result in bytes, which is not copied. */
-export function resultParts(id: string, result: Uint8Array): readonly [string, Uint8Array, string] {
-  return [`{"jsonrpc":"2.0","id":${id},"result":`, result, '}']
+export function resultParts<R extends readonly Uint8Array[]>(
+  id: string,
+  ...result: R
+): readonly [string, ...R, string] {
+  return [`{"jsonrpc":"2.0","id":${id},"result":`, ...result, '}']
 }
 
 /** Formats an error response. `id` is JSON text. */

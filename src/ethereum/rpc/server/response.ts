@@ -107,6 +107,17 @@ export class EncodedResult {
   }
 }
 
+/** Like `EncodedResult`, for a result in several parts, of which some belong to a cache. */
+export class EncodedParts {
+  readonly parts: readonly Uint8Array[]
+  readonly free: (() => void) | undefined
+
+  constructor(parts: readonly Uint8Array[], free?: () => void) {
+    this.parts = parts
+    this.free = free
+  }
+}
+
 export interface RpcResponse {
   readonly batch: boolean
   readonly items: readonly ResponseItem[]

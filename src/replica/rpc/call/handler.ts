@@ -1,5 +1,5 @@
 /** The type of a JSON-RPC method handler, and of the table that maps method names to handlers. */
-import type { EncodedResult } from '#ethereum/rpc/server/response.ts'
+import type { EncodedParts, EncodedResult } from '#ethereum/rpc/server/response.ts'
 import type { RpcError } from '#ethereum/rpc/server/errors.ts'
 import type { Steps } from '#base/lib/steps.ts'
 import type { Json } from '#ethereum/rpc/encode/encode.ts'
@@ -16,7 +16,7 @@ import type { SpooledResult } from '#replica/rpc/view/trace-output.ts'
  * @throws RpcFailure, ForwardRequired, BlockNotYetServed, and whatever `context.pace` throws
  */
 export type Handler = (params: unknown, context: RpcContext) => Result | Steps<Result>
-export type Result = Json | EncodedResult | ResultPage | SpooledResult | PortableResult
+export type Result = Json | EncodedResult | EncodedParts | ResultPage | SpooledResult | PortableResult
 export type Handlers = Readonly<Record<string, Handler>>
 
 /** The result or the revert of a portable call, whose response is marked as such. */

@@ -10,6 +10,7 @@ import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
 import { complete, type Steps } from '#base/lib/steps.ts'
 import type { Logger } from '#base/io/logger.ts'
 import {
+  EncodedParts,
   EncodedResult,
   type ForwardItem,
   type ResponseItem,
@@ -377,17 +378,22 @@ function* invokeHandler(handler: Handler, call: Call, context: RpcContext): Step
 }
 
 /** Builds the response with a result. */
-export function success({ idText, notification }: Call, result: Json | EncodedResult): CallResponse {
-  if (!(result instanceof EncodedResult))
+export function success(
+  { idText, notification }: Call,
+  result: Json | EncodedResult | EncodedParts,
+): CallResponse {
+  if (!(result instanceof EncodedResult || result instanceof EncodedParts))
     return { item: notification ? SILENT : { kind: 'responded', json: resultText(idText, jsonText(result)) } }
 
-  const { bytes, free } = result
+  const { free } = result
   if (notification) {
     free?.()
     return { item: SILENT }
   }
 
-  const item: ResponseItem = { kind: 'encoded', parts: resultParts(idText, bytes) }
+  const parts =
+    result instanceof EncodedResult ? resultParts(idText, result.bytes) : resultParts(idText, ...result.parts)
+  const item: ResponseItem = { kind: 'encoded', parts }
   return free === undefined ? { item } : { item, free }
 }
 

@@ -1,5 +1,5 @@
 /**
- * JSON-RPC methods that return blocks, headers, uncles and block receipts.
+ * JSON-RPC methods that return blocks, headers and uncles.
  *
  * The store keeps a block's transactions in *groups* of `GROUP_TRANSACTIONS`, which can be read separately. A
  * block without trusted rules, or with parts of unknown layout, also has an *annex*, which records how the
@@ -17,22 +17,16 @@ import { failed } from '#ethereum/rpc/server/errors.ts'
 import {
   blockHash,
   type BlockSelector,
-  blockSelector,
   boolean,
   hexUint,
   numberSelector,
   readParams,
   required,
 } from '#ethereum/rpc/decode/params.ts'
-import { encodedJson, type JsonBytes, jsonBytes } from '#ethereum/rpc/encode/json-bytes.ts'
-import {
-  type ReceiptContext,
-  createReceiptContext,
-  writeReceipt,
-} from '#ethereum/rpc/encode/receipt-bytes.ts'
+import { changedLogFields } from '#ethereum/rpc/encode/opaque-json.ts'
+import { type ReceiptContext, createReceiptContext } from '#ethereum/rpc/encode/receipt-bytes.ts'
 import { createTransactionContext, type TransactionContext } from '#ethereum/rpc/encode/transaction-bytes.ts'
 import type { BlockAnnex } from '#store/codec/annex.ts'
-import { countReceiptsAndLogs } from '#store/codec/receipt.ts'
 import { GROUP_TRANSACTIONS } from '#store/rows/body-rows.ts'
 import type { BlockSummary, StoredReceipt } from '#store/store-view.ts'
 import {
@@ -44,14 +38,7 @@ import {
   needsExecutionClient,
 } from '#replica/rpc/view/rpc-context.ts'
 import type { Handler, Handlers } from '#replica/rpc/call/handler.ts'
-import {
-  type AnnexedTransaction,
-  encodedOpaqueBlock,
-  opaqueHeaderJson,
-  requireCommitted,
-  transactionOf,
-  writeOpaqueReceipt,
-} from './opaque-block.ts'
+import { encodedOpaqueBlock, opaqueHeaderJson, requireCommitted } from './opaque-block.ts'
 
 /** The parameters that select a block by its number or tag, and by its hash. */
 export const NUMBER = required<BlockSelector>(numberSelector)
@@ -61,12 +48,8 @@ export const HASH = required<BlockSelector>((value, index) => ({
   requireCanonical: false,
 }))
 const FULL = required(boolean)
-/**
- * The limits above which a block is offloaded to a compute thread. At these limits, encoding takes an RPC
- * thread a few milliseconds.
- */
+/** A block with more gas is offloaded to a compute thread. At this limit, encoding takes a few milliseconds. */
 const INLINE_GAS_MAX = 64_000_000n
-const INLINE_RECEIPTS_AND_LOGS_MAX = 1_500
 
 export const blockMethods = {
   eth_getBlockByNumber: (params, context) => requestedBlock(context, params, NUMBER),
@@ -84,10 +67,6 @@ export const blockMethods = {
     ommerAt(context, ...readParams(params, NUMBER, required(hexUint))),
   eth_getUncleByBlockHashAndIndex: (params, context) =>
     ommerAt(context, ...readParams(params, HASH, required(hexUint))),
-  eth_getBlockReceipts: (params, context) => {
-    const number = findNumber(context, ...readParams(params, required(blockSelector)))
-    return (number === undefined ? undefined : receiptsOf(context, number)) ?? null
-  },
 } satisfies Handlers
 
 /** Handles eth_getBlockByNumber and eth_getBlockByHash. On some chains, a call with further parameters is forwarded. */
@@ -117,7 +96,7 @@ export interface LoadedTransaction {
  * The data needed to encode a block's transactions and receipts. It comes from the block's annex if there is
  * one, and otherwise from the block's rules.
  */
-interface BlockEncoding {
+export interface BlockEncoding {
   readonly header: Header
   readonly annex: BlockAnnex | undefined
   readonly transactionContext: TransactionContext
@@ -125,12 +104,17 @@ interface BlockEncoding {
   readonly blobGasPrice: bigint | undefined
 }
 
-function encodingOf(context: RpcContext, header: Header): BlockEncoding {
+/** Prepares the encoding of a block's transactions and receipts. */
+export function encodingOf(context: RpcContext, header: Header): BlockEncoding {
   const annex = context.storeView.annex(header.number)
   if (annex !== undefined) {
     // Use neither rules nor a dialect, because the annex records how the node's fields differ from geth's.
     const transactionContext = createTransactionContext(header)
-    const receiptContext = createReceiptContext(header, undefined, annex.changes)
+    const receiptContext = createReceiptContext(
+      header,
+      undefined,
+      changedLogFields(header.timestamp, annex.changes),
+    )
     return { header, annex, transactionContext, receiptContext, blobGasPrice: undefined }
   }
 
@@ -151,20 +135,8 @@ function encodingOf(context: RpcContext, header: Header): BlockEncoding {
 }
 
 /** Returns the part of a cache key that identifies the JSON of a block, which changes with the node's dialect. */
-function blockKey({ storeView, settings }: RpcContext, number: number): string {
+export function blockKey({ storeView, settings }: RpcContext, number: number): string {
   return `${storeView.hashAt(number)} ${settings.dialect}`
-}
-
-function writeStoredReceipt(
-  out: JsonBytes,
-  { annex, receiptContext, blobGasPrice }: BlockEncoding,
-  transaction: AnnexedTransaction,
-  receipt: StoredReceipt,
-): void {
-  if (annex !== undefined)
-    return writeOpaqueReceipt(out, { receiptContext, annex }, { ...transaction, stored: receipt })
-  const { raw, hash, sender, index } = transaction
-  writeReceipt(out, receiptContext, { raw, hash, sender, index, receipt, blobGasPrice })
 }
 
 /** Reads one transaction. Only the storage group that contains it is loaded and cached. */
@@ -201,61 +173,16 @@ export function transactionAt(
   return undefined
 }
 
-function receiptAt({ storeView }: RpcContext, number: number, index: number): StoredReceipt {
+/** Reads the receipt of a stored transaction. */
+export function receiptAt({ storeView }: RpcContext, number: number, index: number): StoredReceipt {
   const receipt = storeView.receipt(number, index)
   if (receipt === undefined) throw missingReceipts(number)
   return receipt
 }
 
-function missingReceipts(number: number): Error {
+/** Returns the error for a stored block without receipts. */
+export function missingReceipts(number: number): Error {
   return failed('internal', `the receipts of block ${number} are not in the store`)
-}
-
-/** Encodes the receipt of one transaction without building the block's other receipts. */
-export function receiptOf(context: RpcContext, transaction: LoadedTransaction, hash: Uint8Array): Uint8Array {
-  const { raw, sender, index, annex, block } = transaction
-  const receipt = receiptAt(context, block.header.number, index)
-  return jsonBytes((out) => writeStoredReceipt(out, block, { raw, hash, sender, index, annex }, receipt))
-}
-
-/** Encodes all receipts of a block as a JSON array. */
-function receiptsOf(context: RpcContext, number: number): EncodedResult | undefined {
-  const { cache, pace, storeView } = context
-  return cache.encoded(`receipts ${blockKey(context, number)}`, () => {
-    requireCommitted(storeView.annex(number))
-    offloadManyReceipts(context, number)
-
-    const block = storeView.rawBlock(number)
-    if (block === undefined) return undefined
-    const receipts = storeView.receipts(number, pace)
-    if (receipts === undefined) throw missingReceipts(number)
-    const encoding = encodingOf(context, block.header)
-
-    return encodedJson((out) => {
-      out.text('[')
-      receipts.forEach((receipt, index) => {
-        pace()
-        if (index > 0) out.text(',')
-        writeStoredReceipt(out, encoding, transactionOf(block, index), receipt)
-      })
-      out.text(']')
-    })
-  })
-}
-
-/**
- * Offloads a call for all receipts of a block, before any is decoded, if they are too many for an RPC thread.
- * Only such a thread has `offloadNow`.
- *
- * @throws OffloadRequired
- */
-export function offloadManyReceipts(context: RpcContext, number: number): void {
-  const { storeView, offloadNow } = context
-  // Check the gas as well as the count, because even a few logs may hold much data.
-  offloadLargeBlock(context, number)
-
-  const list = offloadNow && storeView.receiptList(number)
-  if (list !== undefined && countReceiptsAndLogs(list) > INLINE_RECEIPTS_AND_LOGS_MAX) offloadNow?.()
 }
 
 /** Builds the fields that a block's receipts share. Some chains derive extra fields from the block's first transaction. */
@@ -307,7 +234,12 @@ function blockWithHashes(context: RpcContext, number: number): (BlockSummary & B
  * @throws OffloadRequired
  */
 export function offloadLargeBlock(context: RpcContext, number: number): void {
-  if (context.offloadNow && headerAt(context, number).gasUsed > INLINE_GAS_MAX) context.offloadNow()
+  if (context.offloadNow && isLargeBlock(context, number)) context.offloadNow()
+}
+
+/** Returns whether a block is too large for an RPC thread to encode. */
+export function isLargeBlock(context: RpcContext, number: number): boolean {
+  return headerAt(context, number).gasUsed > INLINE_GAS_MAX
 }
 
 function headerOf(context: RpcContext, selector: BlockSelector): Json {

@@ -10,11 +10,12 @@ import {
   encodeTransaction,
   type TransactionFields,
 } from '#ethereum/chain/transaction/transaction-rlp.ts'
+import type { Transaction } from '#ethereum/chain/transaction/transaction.ts'
 import { fromUtf8 } from '#base/lib/bytes.ts'
 import { unpaced } from '#base/lib/pace.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { EncodedResult } from '#ethereum/rpc/server/response.ts'
-import { effectiveGasPrice, quantityText } from '#ethereum/rpc/encode/encode.ts'
+import { quantityText } from '#ethereum/rpc/encode/encode.ts'
 import { openStore } from '#store/open-store.ts'
 import type { StoreView } from '#store/store-view.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
@@ -68,6 +69,12 @@ function transactionOf({ isLegacy, price: most, tip }: Paying, nonce: number) {
   return decodeTransaction(encodeTransaction(fields))
 }
 
+function tipIn(transaction: Transaction, baseFee: bigint): bigint {
+  if ('gasPrice' in transaction) return transaction.gasPrice - baseFee
+  const { maxFeePerGas, maxPriorityFeePerGas } = transaction
+  return baseFee + maxPriorityFeePerGas < maxFeePerGas ? maxPriorityFeePerGas : maxFeePerGas - baseFee
+}
+
 /** Reference implementation: computes rewards from decoded transactions and receipts, as geth does. */
 function rewardsOf(storeView: StoreView, number: number): string[] {
   const block = storeView.block(number)
@@ -76,7 +83,7 @@ function rewardsOf(storeView: StoreView, number: number): string[] {
   const { header, transactions } = block
   const baseFee = header.baseFeePerGas ?? 0n
   const paid = transactions.map((one, i) => ({
-    tip: effectiveGasPrice(one, baseFee) - baseFee,
+    tip: tipIn(one, baseFee),
     gas: receipts[i]?.gasUsed ?? 0n,
   }))
   paid.sort((a, b) => Number(a.tip - b.tip))

@@ -21,7 +21,7 @@ export const CACHED_LOGS_MIN = 4
 export interface BlockLogs {
   readonly count: number
   /** JSON objects, separated by commas. */
-  readonly bytes: Uint8Array
+  readonly json: Uint8Array
 }
 
 export interface LogCache {
@@ -45,11 +45,35 @@ export function logCacheFor(
   const terms = positions.map((position) => position.map((term) => toHex(term)).join()).join(';')
   const keyOf = (number: number): string => `logs ${storeView.hashAt(number)} ${terms}`
   return {
-    get: (number) => cache.get<BlockLogs & { heldBytes: number }>(keyOf(number), () => undefined),
-    set(number, { count, bytes }) {
+    get: (number) => cache.get<BlockLogs>(keyOf(number), () => undefined),
+    set(number, { count, json }) {
       if (count < CACHED_LOGS_MIN) return
-      const entry = { count, bytes: bytes.slice(), heldBytes: bytes.length }
+      const entry: BlockLogs = { count, json: json.slice() }
       cache.set(keyOf(number), entry)
     },
+  }
+}
+
+/** The cached matches that belong into one result, each with its offset among the bytes that were written for it. */
+export class CachedLogs {
+  /** The length of all matches, in bytes. */
+  length = 0
+  readonly #inserts: { readonly at: number; readonly json: Uint8Array }[] = []
+
+  add(at: number, json: Uint8Array): void {
+    this.#inserts.push({ at, json })
+    this.length += json.length
+  }
+
+  /** Returns the parts of the result: the cached arrays themselves, between slices of `written`. */
+  insertInto(written: Uint8Array): Uint8Array[] {
+    const parts: Uint8Array[] = []
+    let from = 0
+    for (const { at, json } of this.#inserts) {
+      parts.push(written.subarray(from, at), json)
+      from = at
+    }
+    parts.push(written.subarray(from))
+    return parts
   }
 }

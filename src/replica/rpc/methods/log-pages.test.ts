@@ -69,7 +69,7 @@ test('the pages of eth_getLogs concatenate to the unpaged result', () => {
   const getLogs = chainOfLargeLogs()
   for (const filter of [{}, { address: `0x${Buffer.from(makeAddress(1)).toString('hex')}` }]) {
     const whole = getLogs(filter)
-    assert.equal(fromUtf8(inPages(getLogs, filter)), fromUtf8(whole.bytes))
+    assert.equal(fromUtf8(inPages(getLogs, filter)), fromUtf8(bytesOf(whole)))
   }
 })
 
@@ -106,10 +106,10 @@ test('eth_getLogs serves a single block regardless of its log count, by number o
   store.commit((writer) => [full, next].forEach((frame) => writer.apply(frame)))
   const getLogs = createGetLogs(store, chain)
   const whole = getLogs({ fromBlock: '0x1', toBlock: '0x1' })
-  const logs = JSON.parse(fromUtf8(whole.bytes)) as { logIndex: string }[]
+  const logs = JSON.parse(fromUtf8(bytesOf(whole))) as { logIndex: string }[]
   assert.deepEqual([logs.length, logs.at(-1)?.logIndex], [12_000, '0x2edf'])
-  assert.deepEqual(getLogs({ blockHash: full.block.header.hash }).bytes, whole.bytes)
-  assert.deepEqual(inPages(getLogs, { fromBlock: '0x1', toBlock: '0x1' }), whole.bytes)
+  assert.deepEqual(bytesOf(getLogs({ blockHash: full.block.header.hash })), bytesOf(whole))
+  assert.deepEqual(inPages(getLogs, { fromBlock: '0x1', toBlock: '0x1' }), bytesOf(whole))
   for (const [fromBlock, to] of [
     ['0x0', '0x0'],
     ['0x1', '0x1'],
@@ -132,9 +132,9 @@ test('eth_getLogs gives the same result if it pauses at every block, paged or no
       }
   }
   for (const filter of [{}, { address: `0x${Buffer.from(makeAddress(2)).toString('hex')}` }]) {
-    const whole = fromUtf8(getLogs(filter).bytes)
+    const whole = fromUtf8(bytesOf(getLogs(filter)))
     pauses = 0
-    assert.ok(fromUtf8(withScanResumption(filter).bytes) === whole)
+    assert.ok(fromUtf8(bytesOf(withScanResumption(filter))) === whole)
     assert.ok(pauses >= 2)
     assert.ok(fromUtf8(inPages(withScanResumption, filter)) === whole)
   }
@@ -159,7 +159,7 @@ test('eth_getLogs gives the same results and errors with cached blocks, wherever
   }
   const outcomeOf = (getLogs: typeof uncached, filter: object, resumed?: object): string => {
     try {
-      return fromUtf8(getLogs(filter, undefined, { resumed, isOver: () => prng.chance(0.2) }).bytes)
+      return fromUtf8(bytesOf(getLogs(filter, undefined, { resumed, isOver: () => prng.chance(0.2) })))
     } catch (error) {
       return error instanceof ScanPaused ? outcomeOf(getLogs, filter, error.progress) : String(error)
     }
@@ -176,3 +176,7 @@ test('eth_getLogs gives the same results and errors with cached blocks, wherever
   cached(first)
   cached(first, undefined, { resumed: undefined, isOver: () => assert.fail('a cached block was scanned') })
 })
+
+function bytesOf(result: ReturnType<typeof logMethods.eth_getLogs>): Uint8Array {
+  return result instanceof ResultPage ? result.bytes : concatBytes(...result.parts)
+}

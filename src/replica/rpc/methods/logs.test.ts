@@ -4,7 +4,7 @@ import * as fc from 'fast-check'
 import '#test/support/wasm.ts'
 import type { Frame } from '#ethereum/chain/block/frame.ts'
 import type { Log } from '#ethereum/chain/transaction/receipt.ts'
-import { equalBytes, fromUtf8, toHex } from '#base/lib/bytes.ts'
+import { equalBytes, fromUtf8, joinParts, toHex } from '#base/lib/bytes.ts'
 import { unpaced } from '#base/lib/pace.ts'
 import type { KeyValue } from '#base/io/storage/key-value.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
@@ -202,7 +202,8 @@ function getLogs(store: Store, filter: object): Found[] {
       cache: createResultCache(0, createMeterRegistry()),
       pace: unpaced,
     })
-    return JSON.parse(fromUtf8(result.bytes)) as Found[]
+    assert.ok('parts' in result)
+    return JSON.parse(fromUtf8(joinParts(result.parts))) as Found[]
   } finally {
     storeView.release()
   }

@@ -12,6 +12,8 @@
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { assertStored } from '#base/lib/assert.ts'
+import { concatBytes } from '#base/lib/bytes.ts'
+import { EncodedParts } from '#ethereum/rpc/server/response.ts'
 import { failed } from '#ethereum/rpc/server/errors.ts'
 import {
   checkAlternatives,
@@ -21,6 +23,7 @@ import {
   mayMatch,
 } from '#ethereum/rpc/decode/filter.ts'
 import { encodedJson, JSON_TEXT, type JsonBytes, ownJsonBytes } from '#ethereum/rpc/encode/json-bytes.ts'
+import { changedLogFields } from '#ethereum/rpc/encode/opaque-json.ts'
 import { createLogContext, writeRawLog } from '#ethereum/rpc/encode/receipt-bytes.ts'
 import {
   type BlockSelector,
@@ -53,7 +56,7 @@ import {
   tooManyBlocks,
   tooManyLogs,
 } from '#ethereum/rpc/server/size-errors.ts'
-import { type BlockLogs, type LogCache, logCacheFor } from './log-cache.ts'
+import { type BlockLogs, CachedLogs, type LogCache, logCacheFor } from './log-cache.ts'
 import { requireCommittedLogs } from './uncommitted-logs.ts'
 
 /** Size limit of an unpaged result. It leaves space for the other responses of its batch. */
@@ -82,13 +85,19 @@ export const logMethods = {
     if (hasCostlySearch(filter, range)) context.offloadNow?.()
 
     const { paging } = context
-    if (paging === undefined)
-      return encodedJson((out) => writeMatching(out, filter, range, { context, pageStart: undefined }))
+    const cached = new CachedLogs()
+    if (paging === undefined) {
+      const { bytes, free } = encodedJson((out) =>
+        writeMatching(out, filter, range, { context, cached, pageStart: undefined }),
+      )
+      return new EncodedParts(cached.insertInto(bytes), free)
+    }
 
     let next: LogCursor | undefined
     const bytes = ownJsonBytes((out) => {
       next = writeMatching(out, filter, range, {
         context,
+        cached,
         pageStart: (paging.from as LogCursor) ?? FIRST_PAGE,
       })
     })
@@ -116,6 +125,8 @@ const FIRST_PAGE: LogCursor = { number: 0, logIndex: 0, count: 0 }
 
 interface ReadOptions {
   readonly context: RpcContext
+  /** Receives the cached matches, which the output leaves out. A page has none. */
+  readonly cached: CachedLogs
   /** Where the page starts. Undefined if the result is not paged. */
   readonly pageStart: LogCursor | undefined
 }
@@ -159,11 +170,12 @@ function writeMatching(
     const isAtEpochStart = number % EPOCH_BLOCKS === 0 && logIndex === 0
     if (isCostly && number <= storeView.indexed && !isAtEpochStart) return
 
-    const isTooLargeToPause = out.length > PAUSED_BYTES_MAX
+    const isTooLargeToPause = writer.length() > PAUSED_BYTES_MAX
     if (isTooLargeToPause || turn?.isOver() !== true) return
 
-    const progress = { number, logIndex, count: writer.count(), bytes: out.copy(), next: writer.next() }
-    throw new ScanPaused(progress satisfies ScanProgress, out.length)
+    const bytes = concatBytes(...options.cached.insertInto(out.view()))
+    const progress = { number, logIndex, count: writer.count(), bytes, next: writer.next() }
+    throw new ScanPaused(progress satisfies ScanProgress, bytes.length)
   }
 
   // Use the cache only for an unpaged scan that has not paused, because a page or a later slice may cover
@@ -194,10 +206,10 @@ function writeMatching(
 
   // Take each cached block from the cache, and scan the blocks in between.
   for (let number = begin; cache !== undefined && number <= to; number++) {
-    const cached = cache.get(number)
-    if (cached === undefined) continue
+    const logs = cache.get(number)
+    if (logs === undefined) continue
     scanTo(number - 1)
-    if (writer.takeAll(cached)) unread++
+    if (writer.takeAll(logs)) unread++
   }
   scanTo(to)
 
@@ -394,6 +406,7 @@ function createLogWriter(
   filter: LogFilter,
   {
     context,
+    cached,
     pageStart,
     range,
     resumed,
@@ -413,11 +426,12 @@ function createLogWriter(
   /** The output offset of the current block's first log, and the number of logs written before it. */
   let start = { at: 0, count: 0 }
 
+  const length = (): number => out.length + cached.length
   const write = (number: number, log: StoredLog): void => {
     if (block?.number !== number) {
       block = storeView.logContext(number)
       assertStored(block !== undefined, 'the block of a log is stored')
-      shared = createLogContext(block)
+      shared = createLogContext(block, changedLogFields(block.timestamp, block.changes))
       start = { at: out.length + (count > 0 ? JSON_TEXT.comma.length : 0), count }
     }
 
@@ -430,26 +444,24 @@ function createLogWriter(
 
   return {
     isLaterPage,
+    length,
     next: () => next,
-
     count: () => count,
     /** Caches the current block's matches. Call it once all logs of that block have been passed to `take`. */
     endBlock(cache: LogCache | undefined): void {
-      if (block)
-        cache?.set(block.number, { count: count - start.count, bytes: out.view().subarray(start.at) })
+      if (block) cache?.set(block.number, { count: count - start.count, json: out.view().subarray(start.at) })
       block = undefined
     },
 
     /**
-     * Writes a block's cached matches to an unpaged result. If they would exceed a limit, it writes nothing
+     * Adds a block's cached matches to an unpaged result. If they would exceed a limit, it adds nothing
      * and returns false, so that the block is scanned and `take` enforces the limit.
      */
     takeAll(logs: BlockLogs): boolean {
-      if (exceeds(count + logs.count, logsMax) || out.length + logs.bytes.length > PAUSED_BYTES_MAX)
-        return false
+      if (exceeds(count + logs.count, logsMax) || length() + logs.json.length > PAUSED_BYTES_MAX) return false
 
       if (count > 0) out.put(JSON_TEXT.comma)
-      out.raw(logs.bytes)
+      cached.add(out.length, logs.json)
       count += logs.count
       return true
     },
@@ -463,10 +475,10 @@ function createLogWriter(
 
       if (exceeds(count + 1, logsMax)) throw tooManyLogs(logsMax, { from: range.from, to: number - 1 })
       // Offload a result that is too large to pause, because only a compute thread can split it into pages.
-      if (out.length > PAUSED_BYTES_MAX) context.offloadNow?.()
+      if (length() > PAUSED_BYTES_MAX) context.offloadNow?.()
 
       // At the size limit, reject an unpaged result, or end the page before this log.
-      if (next === undefined && out.length > bytesMax) {
+      if (next === undefined && length() > bytesMax) {
         if (pageStart === undefined) throw logsTooLarge({ from: range.from, to: number - 1 })
         next = { number, logIndex: log.logIndex, count }
       }

@@ -25,6 +25,7 @@ import type { Handler, Handlers, Methods } from '#replica/rpc/call/handler.ts'
 import { createCallRunner } from '#ethereum/evm/call/call.ts'
 import { parityMethods } from './parity-methods.ts'
 import { blockMethods } from './block.ts'
+import { receiptMethods } from './receipts.ts'
 import { configMethods } from './config.ts'
 import { droverMethods } from './drover.ts'
 import { feeHistoryMethods } from './fee-history.ts'
@@ -101,6 +102,7 @@ function createHandlers(clientVersion: string): Record<LocalMethod, Handler> {
     ...rawMethods,
     ...configMethods,
     ...blockMethods,
+    ...receiptMethods,
     ...transactionMethods,
     ...logMethods,
     ...feeMethods(suggestedTip),

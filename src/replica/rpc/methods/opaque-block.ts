@@ -165,7 +165,7 @@ export function opaqueTransactionWriter(
  */
 export function writeOpaqueReceipt(
   out: JsonBytes,
-  { receiptContext, annex }: { readonly receiptContext: ReceiptContext; readonly annex: BlockAnnex },
+  { header, receiptContext, annex }: AnnexedHeader & { readonly receiptContext: ReceiptContext },
   { raw, hash, sender, index, annex: bytes, stored }: AnnexedTransaction & { readonly stored: StoredReceipt },
 ): void {
   requireClientJson(annex, annex.hasUnknownParts)
@@ -182,7 +182,7 @@ export function writeOpaqueReceipt(
 
   const transaction = decodeAnyTransaction(raw, hash)
   const receipt = withRawReceipt(stored, decoded)
-  const own = ownReceipt({ header: receiptContext.header, transaction, sender, index, receipt })
+  const own = ownReceipt({ header, transaction, sender, index, receipt })
   const json = withChanges(own, decoded.receipt)
   const logs = (json['logs'] as readonly JsonObject[]).map((log, i) =>
     withChanges(ownLog(log), annex.changes?.eachLog?.[stored.firstLogIndex + i] ?? annex.changes?.logs),

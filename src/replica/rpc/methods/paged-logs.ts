@@ -32,6 +32,7 @@ import {
   string,
 } from '#ethereum/rpc/decode/params.ts'
 import { encodedJson, type JsonBytes } from '#ethereum/rpc/encode/json-bytes.ts'
+import { changedLogFields } from '#ethereum/rpc/encode/opaque-json.ts'
 import { createLogContext, writeRawLog } from '#ethereum/rpc/encode/receipt-bytes.ts'
 import { failed } from '#ethereum/rpc/server/errors.ts'
 import type { LogContext } from '#store/store-view.ts'
@@ -303,7 +304,7 @@ function writeSegments(
               block !== undefined && transactionHash !== undefined,
               'the transaction of a log is stored',
             )
-            shared ??= createLogContext(block)
+            shared ??= createLogContext(block, changedLogFields(block.timestamp, block.changes))
             writeRawLog(out, shared, log, { transactionHash, transactionIndex, logIndex, isRemoved })
           })
         })

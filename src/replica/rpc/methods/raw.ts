@@ -14,7 +14,8 @@ import {
 import { decodeTransactionAnnex, withRawReceipt } from '#store/codec/annex.ts'
 import { type RpcContext, findNumber, headerAt } from '#replica/rpc/view/rpc-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
-import { offloadLargeBlock, offloadManyReceipts } from './block.ts'
+import { offloadLargeBlock } from './block.ts'
+import { offloadManyReceipts } from './receipts.ts'
 import { requireWithdrawals } from './opaque-block.ts'
 import { rawTransaction } from './transaction.ts'
 

@@ -20,10 +20,9 @@ import {
   headerAt,
   NO_CLIENT,
   isUnsetFinalityTag,
-  prunedHistory,
 } from '#replica/rpc/view/rpc-context.ts'
 import type { Handler, Handlers } from '#replica/rpc/call/handler.ts'
-import { extraReader, HASH, type LoadedTransaction, receiptOf, transactionAt } from './block.ts'
+import { extraReader, HASH, type LoadedTransaction, transactionAt } from './block.ts'
 import { opaqueTransactionWriter } from './opaque-block.ts'
 import { PRUNED_HISTORY } from '#ethereum/rpc/server/errors.ts'
 
@@ -42,16 +41,6 @@ export const transactionMethods = {
   },
   eth_getRawTransactionByHash: (params, context) =>
     rawTransaction(context, ...readParams(params, TRANSACTION)),
-  eth_getTransactionReceipt: (params, context) => {
-    const [hash] = readParams(params, TRANSACTION)
-    const found = findTransaction(context, hash)
-    if (found !== undefined) return new EncodedResult(receiptOf(context, found, hash))
-
-    // Every stored block has its receipts. The transaction may still be in a block before the oldest stored
-    // one (`chainFrom`), so forward the call unless the store reaches back to genesis.
-    if (context.storeView.chainFrom > 0) throw prunedHistory(context)
-    return null
-  },
   drover_transactionStatus: (params, { storeView, head }) => {
     const [hash] = readParams(params, TRANSACTION)
     const { number = Infinity } = storeView.transaction(hash) ?? {}

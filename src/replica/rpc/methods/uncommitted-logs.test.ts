@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/wasm.ts'
-import { fromUtf8, toHex } from '#base/lib/bytes.ts'
+import { fromUtf8, joinParts, toHex } from '#base/lib/bytes.ts'
 import { unpaced } from '#base/lib/pace.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import type { Frame } from '#ethereum/chain/block/frame.ts'
@@ -114,8 +114,9 @@ test('eth_getLogs is served between such blocks, and after the fork', () => {
     [193, 210],
     [FORK, HEAD],
   ] as const) {
-    const { bytes } = within((context) => logMethods.eth_getLogs([range(from, to)], context))
-    assert.equal(JSON.parse(fromUtf8(bytes)).length, to - from + 1)
+    const result = within((context) => logMethods.eth_getLogs([range(from, to)], context))
+    assert.ok('parts' in result)
+    assert.equal(JSON.parse(fromUtf8(joinParts(result.parts))).length, to - from + 1)
   }
 })
 

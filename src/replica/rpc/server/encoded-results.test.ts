@@ -1,24 +1,18 @@
-/**
- * Compares the cached byte encoders for blocks, receipts, transactions and logs with slow reference
- * implementations that build objects from the same rows.
- */
+/** Compares the results that a replica encodes from its rows, or takes from its cache, with those of the decoded block. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/wasm.ts'
 import type { Frame } from '#ethereum/chain/block/frame.ts'
 import { fromUtf8, joinParts, toHex, utf8 } from '#base/lib/bytes.ts'
+import { cacheMarkOf } from '#base/lib/cached-bytes.ts'
 import { silent } from '#base/io/logger.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { type HttpResponse, bodyToBytes } from '#base/io/net/http.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
-import {
-  blockJson,
-  type Json,
-  logJson,
-  blockInfoOf,
-  receiptJson,
-  transactionJson,
-} from '#ethereum/rpc/encode/encode.ts'
+import { blockJson } from '#ethereum/rpc/encode/block-bytes.ts'
+import { type Json } from '#ethereum/rpc/encode/encode.ts'
+import { logJson, createLogContext, receiptJson } from '#ethereum/rpc/encode/receipt-bytes.ts'
+import { transactionJson } from '#ethereum/rpc/encode/transaction-bytes.ts'
 import { openStore } from '#store/open-store.ts'
 import type { StoreView } from '#store/store-view.ts'
 import { createChainBuilder, makeAddress, type NextBlock } from '#store/testing/frame-builder.ts'
@@ -73,6 +67,14 @@ function replica(cacheBytes: number) {
     response.free?.()
     return text
   }
+  /** Returns the parts of a response that belong to the cache. */
+  const cachedParts = async (method: string, ...params: unknown[]): Promise<Uint8Array[]> => {
+    const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
+    const response = await handler.handle(body, { signal: new AbortController().signal })
+    const [item] = 'items' in response ? response.items : []
+    assert.equal(item?.kind, 'encoded')
+    return item.parts.filter((part) => typeof part !== 'string').filter((part) => cacheMarkOf(part))
+  }
   const handle = createReplicaHttpHandler({
     rpcHandler: handler,
     log: silent,
@@ -96,14 +98,14 @@ function replica(cacheBytes: number) {
       storeView.release()
     }
   }
-  return { request, chain, look, meter, post, store }
+  return { request, cachedParts, chain, look, meter, post, store }
 }
 
 const response = (result: Json): string =>
   JSON.stringify({ jsonrpc: '2.0', id: 9_007_199_254_740_000, result })
 
 for (const cacheBytes of [0, 10_000_000]) {
-  test(`results match the reference encoders with a cache of ${cacheBytes} bytes`, async () => {
+  test(`results match the decoded block with a cache of ${cacheBytes} bytes`, async () => {
     const { request, chain, look, store } = replica(cacheBytes)
     const ommer = chain.next({ extra: 'ommer' }).block.header
     const frame = chain.next({ ...BUSY, parent: chain.genesis, ommers: [ommer] })
@@ -142,13 +144,11 @@ for (const cacheBytes of [0, 10_000_000]) {
       }
       const logs: Json[] = receipts.flatMap((receipt, index) =>
         receipt.logs.map((log, i) =>
-          logJson(
-            log,
-            blockInfoOf(header),
-            toHex(transactions[index]?.hash as Uint8Array),
-            index,
-            receipt.firstLogIndex + i,
-          ),
+          logJson(log, createLogContext(header), {
+            transactionHash: transactions[index]?.hash as Uint8Array,
+            transactionIndex: index,
+            logIndex: receipt.firstLogIndex + i,
+          }),
         ),
       )
       assert.ok(logs.length > 100)
@@ -159,6 +159,56 @@ for (const cacheBytes of [0, 10_000_000]) {
     }
   })
 }
+
+test('cached blocks, receipts and logs are parts of responses, and logs are joined with those of other blocks', async () => {
+  const [cached, uncached] = [10_000_000, 0].map((cacheBytes) => {
+    const one = replica(cacheBytes)
+    const few = { logs: BUSY.logs?.slice(0, 2) ?? [] }
+    for (const block of [BUSY, few, BUSY, BUSY])
+      one.store.commit((writer) => writer.apply(one.chain.next(block)))
+    return one
+  })
+  assert.ok(cached && uncached)
+
+  const logs = (fromBlock: string, toBlock: string) =>
+    ['eth_getLogs', { address: toHex(CONTRACT), fromBlock, toBlock }] as const
+  for (const [[method, ...params], count] of [
+    [['eth_getBlockByNumber', '0x1', true], 1],
+    [['eth_getBlockReceipts', '0x1'], 1],
+    [logs('0x3', '0x3'), 1],
+    [logs('0x1', '0x4'), 3],
+    [logs('0x2', '0x3'), 1],
+  ] as const) {
+    for (const _ of ['made', 'kept'])
+      assert.equal(await cached.request(method, ...params), await uncached.request(method, ...params))
+    const parts: Uint8Array[] = await cached.cachedParts(method, ...params)
+    const again: Uint8Array[] = await cached.cachedParts(method, ...params)
+    assert.equal(parts.filter((part, i) => part === again[i]).length, count, method)
+  }
+})
+
+for (const [transactions, cacheBytes, isListed] of [
+  [70, 10_000_000, true],
+  [70, 400_000, false],
+  [1_600, 100_000_000, false],
+] as const)
+  test(`single receipts of a block of ${transactions} ${isListed ? 'come' : 'never come'} from its list, with a cache of ${cacheBytes} bytes`, async () => {
+    const { request, chain, meter, store } = replica(cacheBytes)
+    const frame = chain.next({ logs: Array.from({ length: transactions }, (_, i) => BUSY.logs?.[i] ?? []) })
+    store.commit((writer) => writer.apply(frame))
+    const heldBytes = () => Number(/cache_size_bytes (\d+)/.exec(meter.render())?.[1])
+    const receiptAt = (index: number) =>
+      request('eth_getTransactionReceipt', toHex(frame.block.transactions[index]?.hash as Uint8Array))
+
+    const first = await receiptAt(1)
+    const heldBefore = heldBytes()
+    for (let i = 0; i < transactions / 2; i++) assert.equal(await receiptAt(1), first)
+    assert.equal(heldBytes() > heldBefore, isListed)
+
+    const singles: unknown[] = []
+    for (let i = 0; i < transactions; i++) singles.push(JSON.parse(await receiptAt(i)).result)
+    assert.deepEqual(singles, JSON.parse(await request('eth_getBlockReceipts', '0x1')).result)
+  })
 
 test('after a reorg, a number resolves to the new block and the old block is unknown', async () => {
   const { request, chain, look, meter, store } = replica(10_000_000)

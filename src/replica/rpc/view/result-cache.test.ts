@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
+import { cacheMarkOf } from '#base/lib/cached-bytes.ts'
 import { createResultCache } from './result-cache.ts'
 
 function cache(bytesMax: number) {
@@ -53,4 +54,19 @@ test('ResultCache skips oversized entries, and caches nothing at zero capacity',
     results.get('absent', () => undefined),
     undefined,
   )
+})
+
+test('ResultCache counts the compressed form of JSON against its limit, while it has the entry', () => {
+  const { request, heldBytes, results } = cache(4_000)
+  const [evicted, kept] = ['x', 'y'].map((key) => {
+    const json = new Uint8Array(799)
+    results.set(key, { json })
+    return cacheMarkOf(json)
+  })
+  for (const key of ['a', 'b', 'c']) request(key)
+
+  evicted?.onGrowth(300)
+  assert.equal(heldBytes(), 4_000)
+  kept?.onGrowth(300)
+  assert.equal(heldBytes(), 3_300)
 })

@@ -4,10 +4,18 @@
  */
 import { LRUCache } from 'lru-cache'
 import type { Meter } from '#base/io/meter.ts'
+import { markCached } from '#base/lib/cached-bytes.ts'
 import { EncodedResult } from '#ethereum/rpc/server/response.ts'
 
 /** A byte array, or an object that reports its size in memory. */
-export type Cacheable = Uint8Array | { readonly heldBytes: number }
+export type Cacheable = Uint8Array | { readonly heldBytes: number } | CachedJson
+
+/** JSON text that responses contain without a copy. Its compressed form is kept with it, and counts as well. */
+export interface CachedJson {
+  readonly json: Uint8Array
+  /** Where each element of a list starts, followed by the length of the text. Empty for other JSON. */
+  readonly offsets?: Uint32Array
+}
 
 export interface ResultCache {
   /**
@@ -16,10 +24,12 @@ export interface ResultCache {
    */
   get<T extends Cacheable>(key: string, make: () => T | undefined): T | undefined
   /**
-   * Like `get`, for an encoded result. If the result is too large to cache, its buffer may be borrowed from a
-   * pool, and the caller must free it.
+   * Like `get`, for an encoded result, which is cached as a `CachedJson`. If the result is too large to cache,
+   * its buffer may be borrowed from a pool, and the caller must free it.
+   *
+   * @param make may fill `offsets`
    */
-  encoded(key: string, make: () => EncodedResult | undefined): EncodedResult | undefined
+  encoded(key: string, make: (offsets: number[]) => EncodedResult | undefined): EncodedResult | undefined
   /**
    * Caches a value that could not be made inside `get`, for example because computing it yields between time
    * slices.
@@ -44,9 +54,18 @@ export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
   const entries = new LRUCache<string, Cacheable>({ maxSize: Math.max(1, Math.floor(bytesMax)) })
 
   const fits = (key: string, value: Cacheable): boolean => sizeOf(key, value) <= bytesMax / SHARE_MAX
-  const insert = (key: string, value: Cacheable): void => {
-    entries.set(key, value, { size: Math.ceil(sizeOf(key, value)) })
+  const store = (key: string, value: Cacheable, addedBytes: number): void => {
+    // Delete the entry first, because LRUCache keeps the size of a value that is set again.
+    entries.delete(key)
+    entries.set(key, value, { size: Math.ceil(sizeOf(key, value) + addedBytes) })
     held.set(entries.calculatedSize)
+  }
+  const insert = (key: string, value: Cacheable): void => {
+    store(key, value, 0)
+    if ('json' in value)
+      markCached(value.json, (addedBytes) => {
+        if (entries.peek(key) === value) store(key, value, addedBytes)
+      })
   }
   const find = (key: string): Cacheable | undefined => {
     const found = entries.get(key)
@@ -72,12 +91,15 @@ export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
     },
     encoded(key, make) {
       const found = find(key)
-      if (found !== undefined) return new EncodedResult(found as Uint8Array)
+      if (found !== undefined) return new EncodedResult((found as CachedJson).json)
 
-      const value = make()
-      if (value === undefined || !fits(key, value.bytes)) return value
-      const owned = value.detach()
-      insert(key, owned.bytes)
+      const listed: number[] = []
+      const result = make(listed)
+      const offsets = Uint32Array.from(listed)
+      if (result === undefined || !fits(key, { json: result.bytes, offsets })) return result
+
+      const owned = result.detach()
+      insert(key, { json: owned.bytes, offsets })
       return owned
     },
   }
@@ -91,5 +113,7 @@ const MISS = { outcome: 'miss' } as const
  * history key contains the caller's percentiles.
  */
 function sizeOf(key: string, entry: Cacheable): number {
-  return ENTRY_BYTES + key.length + ('heldBytes' in entry ? entry.heldBytes : entry.byteLength)
+  const overhead = ENTRY_BYTES + key.length
+  if ('json' in entry) return overhead + entry.json.length + (entry.offsets?.byteLength ?? 0)
+  return overhead + ('heldBytes' in entry ? entry.heldBytes : entry.byteLength)
 }
