@@ -8,7 +8,8 @@ import type { ForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
 import type { ForwardItem } from '#ethereum/rpc/server/response.ts'
 import type { CallOptions } from '#replica/rpc/call/run-call.ts'
 import { declareCallMetrics } from '#replica/rpc/call/call-metrics.ts'
-import { replicaRpcLimits } from '#replica/rpc/limits.ts'
+import type { Methods } from '#replica/rpc/call/handler.ts'
+import { CONTENDED_BATCH_CALLS_MAX, replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
 import { createRevisionReader, withInvalidation } from '#replica/rpc/view/revision.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
@@ -16,6 +17,7 @@ import { createSharedViews } from '#replica/rpc/view/shared-view.ts'
 import type { BatchDeps, BatchOutcome, Calls, ExecutionDeps, RequestContext } from './batch.ts'
 import { BatchContext } from './batch-context.ts'
 import { BatchExecution, type Execution } from './batch-execution.ts'
+import { TurnBudget } from './turn-budget.ts'
 import { type CurrentSettings, currentSettings } from '#replica/rpc/view/current-settings.ts'
 import { withScanResumption } from '#replica/rpc/compute/offload.ts'
 import { SlicedCalls } from '#replica/rpc/compute/sliced-calls.ts'
@@ -37,7 +39,7 @@ const NONE_AWAITED: readonly ForwardReason[] = []
 export interface BatchExecutor {
   readonly currentSettings: CurrentSettings
   /**
-   * Executes a batch. Returns synchronously if it fits in one time slice.
+   * Executes a batch. Returns synchronously if it need not queue, and fits in one time slice.
    *
    * @param mayWait stop at the first call whose block is not served yet
    */
@@ -53,6 +55,10 @@ export function createBatchExecutor(options: CallOptions, deps: BatchDeps): Batc
   const views = createSharedViews(deps.store, deps)
   const methods = deps.methods ?? createMethods(options.clientVersion)
   const revisionOf = createRevisionReader(deps.sharedStatus)
+
+  // Without `nextTurn` there is no event loop to share, as in a simulation.
+  const { clock, nextTurn, limitsTurns = true } = deps
+  const turns = nextTurn && limitsTurns ? new TurnBudget({ clock, nextTurn }) : undefined
 
   const shared: ExecutionDeps = {
     ...deps,
@@ -90,8 +96,19 @@ export function createBatchExecutor(options: CallOptions, deps: BatchDeps): Batc
         storeView.release()
       }
     },
-    run: (body, request, mayWait) => execute({ body, request, mayWait, awaited: NONE_AWAITED }, shared),
+    run(body, request, mayWait) {
+      const start = () => execute({ body, request, mayWait, awaited: NONE_AWAITED }, shared)
+      return turns && isHeavy(body, methods) ? turns.run(request, start) : start()
+    },
   }
+}
+
+/** Returns true for a batch of many calls, and for one with a call that may read more than one block or account. */
+function isHeavy({ items }: Calls, methods: Methods): boolean {
+  if (items.length > CONTENDED_BATCH_CALLS_MAX) return true
+  return items.some(
+    (item) => item.kind === 'call' && (methods.get(item.call.method)?.costClass ?? 'light') !== 'light',
+  )
 }
 
 interface Attempt extends Execution {

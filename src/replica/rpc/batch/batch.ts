@@ -47,6 +47,8 @@ export interface BatchDeps extends Pick<SlicedCallsDeps, 'nextTurn' | 'sliceMs'>
   readonly served: (storeView: StoreView) => HeadContext
   /** Runs calls on compute threads. If absent, all calls run on this thread. */
   readonly offload?: Offload | undefined
+  /** If false, heavy batches start at once however many arrive in one turn (`turn-budget.ts`). Default: true. */
+  readonly limitsTurns?: boolean
   /** Overrides the handlers of the method table. */
   readonly methods?: Methods
   /** True under memory pressure. Batches that need more than one time slice then end as `busy`. */

@@ -68,7 +68,7 @@ function ticking(): Clock {
 function replica(
   wrapOffload?: (real: Offload) => Offload,
   traces: Handler = () => null,
-  { isLowOnMemory = (): boolean => false, callTimeMaxMs = 5_000 } = {},
+  { isLowOnMemory = (): boolean => false, callTimeMaxMs = 5_000, limitsTurns = false } = {},
 ) {
   const methods: Methods = new Map([
     ...createMethods('test'),
@@ -131,6 +131,7 @@ function replica(
       offload,
       nextTurn: (run) => setImmediate(() => (hooks.onTurn(), run())),
       isLowOnMemory,
+      limitsTurns,
     },
   )
   const write = (change: (writer: StoreWriter) => void): void => {
@@ -216,6 +217,17 @@ test('a suspended call lets light calls pass, holds no view, and reads one block
   assert.ok(light.length > 4)
   for (const [i, response] of light.entries()) assert.deepEqual((await response).numbers, [i + 2])
   assert.deepEqual([offloaded, [...open]], [[], [0]])
+})
+
+test('a burst of calls is spread over several turns, and a light read passes it', async () => {
+  const { add, request } = replica(undefined, undefined, { limitsTurns: true })
+  add()
+  let served = 0
+  const calls = Array.from({ length: 100 }, () => request(LIGHT).finally(() => served++))
+
+  await request({ method: 'eth_getBlockByNumber', params: ['latest', false] })
+  assert.ok(served > 0 && served < 20, `${served} calls came first`)
+  for (const { numbers } of await Promise.all(calls)) assert.deepEqual(numbers, [1])
 })
 
 test('a second heavy call runs on the compute thread, whatever it looks like and whoever sends it', async () => {
