@@ -64,7 +64,8 @@ const conversation: Sample = {
     const { caller, server } = ends()
     server.take(partOf(parts, 'hello'))
     caller.take(partOf(parts, 'challenge'))
-    const common = { cluster: 'c', version: 7 }
+    const connectionId = '0x176e286e034dac9ced79004d25f1da50bc9eb6ac059ee100091933f123ec4120'
+    const common = { cluster: 'c', version: 7, connectionId }
     assertSame(server.take(partOf(parts, 'proof')).other, {
       ...common,
       role: 'gateway',

@@ -89,8 +89,6 @@ const MEMBERS = messages(
     })),
     // A gateway of release 0.3.0 skips this option.
     clientAge: { ...member, role: 'master', clientAgeMs: 5 },
-    // A gateway of release 0.4.0 skips this option.
-    stream: { ...member, role: 'replica', streamId: 's' },
   },
 )
 

@@ -26,7 +26,7 @@ test('LinkCaller closes the connection once unread statuses exceed the limit', (
     queuedBytes: () => queuedBytes,
     close: () => (isClosed = true),
   }
-  const caller = new LinkCaller(connection, 'g', depsOf(clock))
+  const caller = new LinkCaller(connection, { name: 'g', connectionId: '1' }, depsOf(clock))
   const status = new Uint8Array(100_000)
   for (let i = 0; i < 1_000 && !isClosed; i++) caller.status(status)
   assert.equal(isClosed, true)
@@ -47,10 +47,14 @@ test('LinkCaller rejects a request as overloaded at the in-flight limit', () => 
     onMessage: (handler) => void (receive = handler),
     send: (...parts) => void sent.push(decodeToCaller(concatBytes(...parts))),
   }
-  const caller = new LinkCaller(connection, 'g', {
-    ...depsOf(clock),
-    forward: () => new Promise<never>(() => {}),
-  })
+  const caller = new LinkCaller(
+    connection,
+    { name: 'g', connectionId: '1' },
+    {
+      ...depsOf(clock),
+      forward: () => new Promise<never>(() => {}),
+    },
+  )
   const max = REQUESTS_PER_LINK_MAX
   for (let id = 1; id <= max + 1; id++)
     receive(encodeToServer({ kind: 'request', id, head: undefined, deadlineMs: 1_000, body: utf8('{}') }))
@@ -82,10 +86,14 @@ function servePooled(length: number, when: 'atOnce' | 'later' = 'atOnce') {
     onMessage: (handler) => void (deliver = handler),
     send: (...parts) => void queued.push(...parts),
   }
-  const caller = new LinkCaller(connection, 'g', {
-    ...depsOf(clock),
-    forward: () => (when === 'atOnce' ? response : Promise.resolve(response)),
-  })
+  const caller = new LinkCaller(
+    connection,
+    { name: 'g', connectionId: '1' },
+    {
+      ...depsOf(clock),
+      forward: () => (when === 'atOnce' ? response : Promise.resolve(response)),
+    },
+  )
   const receive = (message: ToServer): void => deliver(encodeToServer(message))
   receive({ kind: 'request', id: 1, head: undefined, deadlineMs: 1_000, body: utf8('{}') })
 

@@ -6,12 +6,13 @@
  *
  * Responses wait in a queue, the outbox, from which they are sent in interleaved pieces, so a large response
  * never delays small ones. Every request has a deadline and can be cancelled, and the number of requests in
- * flight is limited.
+ * flight is limited. A caller in this thread sends its requests, and gets most replies, as function calls (`local.ts`).
  */
 import type { ByteStream } from '#base/lib/byte-stream.ts'
 import { utf8 } from '#base/lib/bytes.ts'
 import { messageOf } from '#base/lib/fault.ts'
 import type { Connection } from '#base/io/net/transport.ts'
+import type { Caller } from '#cluster/net/handshake-machine.ts'
 import type { RpcError } from '#ethereum/rpc/server/errors.ts'
 import type { RpcResponse } from '#ethereum/rpc/server/response.ts'
 import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
@@ -25,9 +26,15 @@ import {
   type ToCaller,
   type ToServer,
 } from '#cluster/link/codec/link.ts'
-import { COLLECTED_BYTES_MAX, encodeResponse, PIECE_BYTES_MAX } from '#cluster/link/codec/response.ts'
+import {
+  COLLECTED_BYTES_MAX,
+  discard,
+  encodeResponse,
+  PIECE_BYTES_MAX,
+} from '#cluster/link/codec/response.ts'
 import { BlockMemo } from '#cluster/link/codec/bytes.ts'
 import { createHeadMemo } from '#cluster/link/codec/head.ts'
+import { asReceived, isPassedWhole, type LocalReceiver, type LocalSend, type RequestEvent } from './local.ts'
 import { createMoveSender, type MoveSender } from './moves.ts'
 import { createOutbox, type Outbox } from './outbox.ts'
 import type { PendingForm } from '#cluster/link/codec/master-status.ts'
@@ -79,6 +86,7 @@ export class LinkCaller {
    * Whether the caller wants to receive statuses at the short or the long interval (`STATUS_INTERVAL_MS`).
    */
   pace: Pace = 'fast'
+  readonly connectionId: string
 
   readonly #connection: Connection
   readonly #name: string
@@ -93,9 +101,15 @@ export class LinkCaller {
   /** The function that closes each of the caller's subscriptions, by id. */
   readonly #subscriptions = new Map<number, () => void>()
   #pending: PendingFollower | undefined
+  /** Set if the caller is in this thread. */
+  #local: LocalReceiver | undefined
 
-  /** @param name the caller's name, for the log */
-  constructor(connection: Connection, name: string, deps: CallerDeps) {
+  constructor(
+    connection: Connection,
+    { name, connectionId }: Pick<Caller, 'name' | 'connectionId'>,
+    deps: CallerDeps,
+  ) {
+    this.connectionId = connectionId
     this.#connection = connection
     this.#name = name
     this.#deps = deps
@@ -132,7 +146,14 @@ export class LinkCaller {
     this.#connection.send(message)
   }
 
+  /** Turns the requests of a caller in this thread into function calls. */
+  attach(receiver: LocalReceiver): LocalSend {
+    this.#local = receiver
+    return (request) => this.#onMessage(request)
+  }
+
   close(): void {
+    this.#local?.end()
     this.#connection.close('linger')
   }
 
@@ -180,7 +201,7 @@ export class LinkCaller {
 
       // Only an asynchronous request is tracked, so that it can be cancelled or time out.
       this.#running.set(id, request)
-      request.onFetch = (units) => this.#sendMessage({ kind: 'fetching', id, units })
+      request.onFetch = (units) => this.#report({ kind: 'fetching', id, units })
       request.setDeadline(deadlineMs, this.#deps.clock)
       void this.#finish(id, response, request)
     } catch (error) {
@@ -218,9 +239,12 @@ export class LinkCaller {
   /** Encodes a handler's result and queues it for sending. The result's buffers are freed once they are not needed. */
   #send(id: number, response: LinkHandlerResult, request?: InFlightRequest<unknown>): void {
     if ('kind' in response) {
-      if (response.kind === 'notHeld') return this.#sendMessage({ kind: 'notHeld', id })
+      if (response.kind === 'notHeld') return this.#report({ kind: 'notHeld', id })
       return this.#reject(id, 'overloaded')
     }
+
+    if (this.#local !== undefined && isPassedWhole(response))
+      return this.#local.onResponse(id, asReceived(response))
 
     const [item] = response.items
     if (item?.kind === 'streamed') return this.#sendStream(id, response, item.stream)
@@ -282,7 +306,12 @@ export class LinkCaller {
   }
 
   #reject(id: number, reason: RejectReason): void {
-    this.#sendMessage({ kind: 'rejected', id, reason })
+    this.#report({ kind: 'rejected', id, reason })
+  }
+
+  #report(event: RequestEvent): void {
+    if (this.#local === undefined) this.#sendMessage(event)
+    else this.#local.onMessage(event)
   }
 
   /**
@@ -355,6 +384,7 @@ export class LinkCaller {
 
   /** Aborts the caller's requests and closes its subscriptions, after the connection has closed. */
   #end(): void {
+    this.#local?.end()
     this.#outbox.clear()
     for (const request of this.#running.values()) request.abort('caller disconnected')
     this.#running.clear()
@@ -362,10 +392,4 @@ export class LinkCaller {
     for (const id of [...this.#subscriptions.keys()]) this.#unsubscribe(id)
     this.#deps.onClose()
   }
-}
-
-/** Releases the stream or the buffers of a response that will not be sent. */
-function discard({ items: [item], free }: RpcResponse): void {
-  if (item?.kind === 'streamed') item.stream.cancel()
-  free?.()
 }

@@ -49,6 +49,8 @@ export interface Link {
   readonly roundTrip: RoundTripView
   /** True if the member runs on this host. */
   readonly isSameHost?: boolean | undefined
+  /** True if this is the stream of the replica in this thread, for which a request is a function call. */
+  readonly isLocal?: boolean
 
   /** Returns the latest status and the time at which it was received. */
   lastStatus(): { readonly status: Status; readonly atMs: number } | undefined
@@ -172,6 +174,7 @@ export function createLink(
     member: { ...decodeMember(host.about), name: host.name, cluster: host.cluster ?? '' },
     roundTrip: connection.roundTrip,
     isSameHost: connection.isSameHost,
+    isLocal: requests.attachLocally(host.connectionId),
     lastStatus: () => lastStatus,
     setPace(next, waitedMs = 0) {
       if (next === pace) return

@@ -6,7 +6,7 @@
  *
  * A request with a head can go to any replica, so it is rejected at once if the link is full. A request
  * without one is meant for this particular member, usually a master, and waits for a permit of a semaphore
- * instead. A response arrives in one or more pieces.
+ * instead. A response arrives in one or more pieces, or whole from a replica in this thread (`local.ts`).
  */
 import type { Burst } from '#ethereum/chain/block/head-context.ts'
 import type { BufferPool } from '#base/lib/buffer-pool.ts'
@@ -25,6 +25,7 @@ import {
 } from '#cluster/link/codec/link.ts'
 import {
   createResponseCollector,
+  discard,
   type Piece,
   type ResponseCollector,
   UNSTREAMED_BYTES_MAX,
@@ -34,6 +35,7 @@ import { createIncomingStreams, type IncomingStreams } from '#cluster/link/strea
 import type { RpcResponse } from '#ethereum/rpc/server/response.ts'
 import { type Deadlines, watchDeadlines } from './deadlines.ts'
 import { linkClientLimits, WINDOW_BYTES } from './limits.ts'
+import type { LocalReceiver, LocalReplica, LocalSend, RequestEvent } from './local.ts'
 
 /**
  * Maximum number of requests in flight per link. It is below the server's limit, so a gateway learns without
@@ -113,10 +115,11 @@ export interface OutgoingRequest {
 }
 
 /**
- * Sends a request and resolves with its outcome; never rejects. A request to a master has no head. Its
- * response is buffered, because the gateway must read it, unless the master itself streams it.
+ * Sends a request and resolves with its outcome; never rejects. It returns synchronously if the outcome is known at
+ * once, as when a replica in this thread has served it. A request to a master has no head. Its response is buffered,
+ * because the gateway must read it, unless the master itself streams it.
  */
-export type SendRequest = (request: OutgoingRequest, caller: Caller) => Promise<Outcome>
+export type SendRequest = (request: OutgoingRequest, caller: Caller) => Outcome | Promise<Outcome>
 
 /**
  * Called once if a request is still pending after SLOW_REQUEST_MS. `end` cancels the request and resolves it
@@ -126,7 +129,9 @@ type OnSlow = (end: (outcome: Outcome) => void) => void
 
 interface PendingRequest {
   readonly onSlow: OnSlow | undefined
-  readonly settle: (outcome: Outcome) => void
+  /** Undefined until the request has been sent. An outcome that arrives earlier is kept in `outcome`. */
+  resolve: ((outcome: Outcome) => void) | undefined
+  outcome: Outcome | undefined
   readonly caller: Caller
   /** The request's deadline. */
   readonly endsMs: number
@@ -151,10 +156,12 @@ export interface RequestDeps {
    * A gateway then switches to fast heartbeats, so that it detects a failed member sooner.
    */
   readonly onWaiting?: (waitedMs: number) => void
+  /** Returns the replica that runs in this thread, if there is one now. */
+  readonly local?: (() => LocalReplica | undefined) | undefined
 }
 
 /** The table of pending requests for one connection. */
-export class PendingRequests {
+export class PendingRequests implements LocalReceiver {
   readonly #connection: Connection
   readonly #deps: RequestDeps
   readonly #memo = createHeadMemo()
@@ -168,6 +175,8 @@ export class PendingRequests {
   readonly #calls = new Semaphore(linkClientLimits.linkCallsMax.value, { fairShare: true })
   readonly #transactions = new Semaphore(linkClientLimits.linkTransactionsMax.value, { fairShare: true })
 
+  /** Set if the member is the replica in this thread. */
+  #sendLocally: LocalSend | undefined
   #nextId = 0
   #ended = false
   /** True if a response was dropped during the current memory shortage. */
@@ -181,15 +190,21 @@ export class PendingRequests {
     this.#deadlines = watchDeadlines(this.#pending, deps.clock, (id, request) => this.#onDue(id, request))
   }
 
+  /** Makes requests function calls if the replica in this thread has accepted the connection. Returns true if so. */
+  attachLocally(connectionId: string): boolean {
+    this.#sendLocally = this.#deps.local?.()?.attach(connectionId, this)
+    return this.#sendLocally !== undefined
+  }
+
   /** Implements {@link SendRequest}. */
-  send(request: OutgoingRequest, caller: Caller): Promise<Outcome> {
+  send(request: OutgoingRequest, caller: Caller): Outcome | Promise<Outcome> {
     if (request.head === undefined) return this.#sendWithPermit(request, caller)
 
     // Once a response has been dropped for lack of memory, reject requests until the shortage ends. Their responses
     // might be dropped too, so sending them would only keep the replica and the garbage collector busy.
     if (this.#hasDropped && !caller.isShared) {
       this.#hasDropped = this.#deps.memory?.isLowOnMemory() === true
-      if (this.#hasDropped) return Promise.resolve({ kind: 'rejected', reason: 'overloaded' })
+      if (this.#hasDropped) return { kind: 'rejected', reason: 'overloaded' }
     }
     return this.#sendNow(request, caller)
   }
@@ -223,40 +238,45 @@ export class PendingRequests {
   }
 
   /** Registers a request as pending and sends it, unless the link has ended or is full. */
-  #sendNow(request: OutgoingRequest, caller: Caller): Promise<Outcome> {
+  #sendNow(request: OutgoingRequest, caller: Caller): Outcome | Promise<Outcome> {
     // The connection may have been lost since this link was chosen.
-    if (this.#ended) return Promise.resolve({ kind: 'lost' })
+    if (this.#ended) return { kind: 'lost' }
     if (this.count() >= REQUESTS_PER_LINK_MAX || request.body.length > BODY_BYTES_MAX)
-      return Promise.resolve({ kind: 'rejected', reason: 'overloaded' })
+      return { kind: 'rejected', reason: 'overloaded' }
 
     const causesBacklog = this.count() === BACKLOG.requests || request.body.length > BACKLOG.bodyBytes
     if (causesBacklog) this.#deps.onWaiting?.(0)
 
     const id = this.#nextId
     this.#nextId = (this.#nextId + 1) % IDS
-    const { promise, resolve } = Promise.withResolvers<Outcome>()
 
     const nowMs = this.#deps.clock.nowMs()
     const endsMs = nowMs + request.deadlineMs
     const { head, body, onSlow } = request
-    const dueMs = Math.min(endsMs, nowMs + SLOW_REQUEST_MS)
-    const bufferedBytesMax = head === undefined ? Infinity : UNSTREAMED_BYTES_MAX
-    this.#pending.set(id, {
-      settle: resolve,
+    const pending: PendingRequest = {
+      resolve: undefined,
+      outcome: undefined,
       caller,
       endsMs,
-      dueMs,
+      dueMs: Math.min(endsMs, nowMs + SLOW_REQUEST_MS),
       onSlow,
-      bufferedBytesMax,
+      bufferedBytesMax: head === undefined ? Infinity : UNSTREAMED_BYTES_MAX,
       onAbort: undefined,
-    })
-    this.#deadlines.schedule(dueMs)
+    }
+    this.#pending.set(id, pending)
 
     const deadlineMs = Math.ceil(request.deadlineMs)
     const { traceparent, callerKey } = caller
     const message = { kind: 'request', id, head, body, deadlineMs, traceparent, callerKey } as const
-    this.#connection.send(encodeRequestEnvelope(message, this.#memo), body)
-    return promise
+    if (this.#sendLocally === undefined)
+      this.#connection.send(encodeRequestEnvelope(message, this.#memo), body)
+    else this.#sendLocally(message)
+    if (pending.outcome !== undefined) return pending.outcome
+
+    this.#deadlines.schedule(pending.dueMs)
+    return new Promise((resolve) => {
+      pending.resolve = resolve
+    })
   }
 
   /**
@@ -280,7 +300,7 @@ export class PendingRequests {
   }
 
   /** Handles a message from the member that concerns one request. */
-  onMessage(message: Extract<ToCaller, { kind: 'piece' | 'notHeld' | 'rejected' | 'fetching' }>): void {
+  onMessage(message: RequestEvent | Extract<ToCaller, { kind: 'piece' }>): void {
     // `fetching` reports that the replica fetches state for the request, which costs the caller further
     // units.
     if (message.kind === 'fetching') return this.#pending.get(message.id)?.caller.surcharge?.(message.units)
@@ -298,6 +318,12 @@ export class PendingRequests {
       case 'rejected':
         return this.#settle(message.id, { kind: 'rejected', reason: message.reason })
     }
+  }
+
+  /** Handles a whole response of the replica in this thread. Its request may have been cancelled meanwhile. */
+  onResponse(id: number, response: RpcResponse): void {
+    if (this.#pending.has(id)) this.#settle(id, { kind: 'response', response })
+    else discard(response)
   }
 
   /** Opens a stream if the piece starts a long response, or else buffers it. Either may yield the response. */
@@ -329,7 +355,8 @@ export class PendingRequests {
     // example if its node has just gone down.
     const needsRetry = outcome.kind !== 'response' || outcome.response.items[0]?.kind === 'retry'
     if (needsRetry) this.#deps.onWaiting?.(0)
-    request.settle(outcome)
+    request.outcome = outcome
+    request.resolve?.(outcome)
   }
 
   /** Cancels a pending request at the member, and resolves it with `outcome`. */

@@ -25,7 +25,7 @@ export type StatusListener = (change?: 'position') => void
 export interface LinkServerOptions {
   /** `host:port` or `unix:PATH`. */
   readonly address: ListenAt
-  readonly member: Omit<Member, 'recordVersion' | 'clientAgeMs' | 'streamId'>
+  readonly member: Omit<Member, 'recordVersion' | 'clientAgeMs'>
   /** Shared secret of the handshake. May be undefined only if the address is local to this machine. */
   readonly secret: string | undefined
 }

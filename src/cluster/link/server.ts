@@ -9,7 +9,6 @@ import { serveExchange } from '#cluster/net/exchange.ts'
 import type { Caller, ServerIdentity } from '#cluster/net/handshake-machine.ts'
 import { listenForServices } from '#cluster/net/listen.ts'
 import type { Timer } from '#base/io/clock.ts'
-import { toHex } from '#base/lib/bytes.ts'
 import { onTick } from '#base/io/ticks.ts'
 import type { Connection } from '#base/io/net/transport.ts'
 import { encodeMember } from '#cluster/link/codec/hello.ts'
@@ -31,7 +30,6 @@ const STATE_CONNECTIONS_MAX = 512
  */
 const STALL_MS = 2 * STATUS_INTERVAL_MS.fast
 const LINKS_MAX = linkServerLimits.linksMax.value
-const STREAM_ID_BYTES = 16
 
 export interface LinkServer {
   /** The address that callers connect to. */
@@ -59,9 +57,9 @@ export interface Draining {
  * @throws Fault handshake/secret-required, net/port-in-use, net/listen-failed
  */
 export async function startLinkServer(options: LinkServerOptions, deps: LinkServerDeps): Promise<LinkServer> {
-  const streamId = toHex(deps.random.bytes(STREAM_ID_BYTES))
   const callers = new Set<LinkCaller>()
   let draining: Draining | undefined
+  let isDisconnected = false
   const done = Promise.withResolvers<void>()
 
   let timer: Timer | undefined
@@ -125,7 +123,8 @@ export async function startLinkServer(options: LinkServerOptions, deps: LinkServ
   }
 
   /** Serves a connection that has completed its handshake. */
-  const take = (connection: Connection, { name, service }: Caller): void => {
+  const take = (connection: Connection, { name, service, connectionId }: Caller): void => {
+    if (isDisconnected) return connection.close()
     if (service === 'state') return serveState(connection)
     if (callers.size >= LINKS_MAX) {
       deps.log.warn('rejected link connection: too many connections', { caller: name, max: LINKS_MAX })
@@ -133,17 +132,27 @@ export async function startLinkServer(options: LinkServerOptions, deps: LinkServ
       return
     }
 
-    const caller = new LinkCaller(connection, name, {
-      ...deps,
-      isDraining: () => draining !== undefined,
-      onClose: () => callers.delete(caller),
-      onFast: speedUp,
-    })
+    const caller = new LinkCaller(
+      connection,
+      { name, connectionId },
+      {
+        ...deps,
+        isDraining: () => draining !== undefined,
+        onClose: () => callers.delete(caller),
+        onFast: speedUp,
+      },
+    )
     callers.add(caller)
     speedUp()
   }
 
-  const listener = await listenForServices(options.address, serverIdentityOf(options, streamId, deps), {
+  const disconnect = (): void => {
+    isDisconnected = true
+    for (const caller of callers) caller.close()
+    for (const exchange of exchanges) exchange.close('linger')
+  }
+
+  const listener = await listenForServices(options.address, serverIdentityOf(options, deps), {
     ...deps,
     logger: deps.log,
     take,
@@ -157,7 +166,11 @@ export async function startLinkServer(options: LinkServerOptions, deps: LinkServ
 
   return {
     address: listener.address,
-    local: { streamId },
+    local: {
+      attach: (id, receiver) =>
+        [...callers].find(({ connectionId }) => connectionId === id)?.attach(receiver),
+      disconnect,
+    },
     inFlight,
     drain() {
       if (draining === undefined) {
@@ -171,8 +184,7 @@ export async function startLinkServer(options: LinkServerOptions, deps: LinkServ
       timer?.cancel()
       done.resolve()
       stopWatching()
-      for (const caller of callers) caller.close()
-      for (const exchange of exchanges) exchange.close('linger')
+      disconnect()
       await listener.close()
     },
   }
@@ -180,7 +192,6 @@ export async function startLinkServer(options: LinkServerOptions, deps: LinkServ
 
 function serverIdentityOf(
   { member, secret }: LinkServerOptions,
-  streamId: string,
   { state, clientAgeMs }: LinkServerDeps,
 ): ServerIdentity {
   return {
@@ -191,11 +202,6 @@ function serverIdentityOf(
       ...(state && { state: { versions: STATE_VERSIONS, secret } }),
     },
     about: () =>
-      encodeMember({
-        ...member,
-        streamId,
-        recordVersion: RECORD_VERSIONS_READ.to,
-        clientAgeMs: clientAgeMs?.(),
-      }),
+      encodeMember({ ...member, recordVersion: RECORD_VERSIONS_READ.to, clientAgeMs: clientAgeMs?.() }),
   }
 }

@@ -72,12 +72,22 @@ function runHandshake(
 
 test('the handshake exchanges identities and negotiates the newest common version', () => {
   const { messages, host, caller } = runHandshake()
-  assert.deepEqual(caller, { role: 'replica', name: 'r1', cluster: 'herd', service: 'feed', version: 4 })
+  const connectionId = host?.connectionId ?? ''
+  assert.match(connectionId, /^0x[\da-f]{64}$/)
+  assert.deepEqual(caller, {
+    role: 'replica',
+    name: 'r1',
+    cluster: 'herd',
+    service: 'feed',
+    version: 4,
+    connectionId,
+  })
   assert.deepEqual(host, {
     name: 'the feed host',
     cluster: 'herd',
     version: 4,
     about: utf8('spoken in version 4'),
+    connectionId,
   })
   assert.equal(messages.length, 4)
   assert.ok(messages.every((message) => !Buffer.from(message).includes(SECRET)))

@@ -7,6 +7,7 @@
  * The caller proves the cluster's secret first, so that an attacker who connects obtains no proof for an
  * offline dictionary attack.
  */
+import { toHex } from '#base/lib/bytes.ts'
 import { Fault, toFaultCode } from '#base/lib/fault.ts'
 import type { FaultCode } from '#base/lib/fault-codes.ts'
 import {
@@ -94,6 +95,8 @@ export interface Caller {
   readonly cluster: string | undefined
   readonly service: ServiceName
   readonly version: number
+  /** The same as in `ServerInfo`. */
+  readonly connectionId: string
 }
 
 /** What the caller knows about the server after the handshake. */
@@ -102,6 +105,8 @@ export interface ServerInfo {
   readonly cluster: string | undefined
   readonly version: number
   readonly about: Uint8Array
+  /** Identifies this connection at both of its ends. It is the welcome's MAC, which covers the nonces of both. */
+  readonly connectionId: string
 }
 
 export interface HandshakeMachine<Other> {
@@ -153,8 +158,16 @@ export function createCallerHandshake(call: ServiceRequest, nonce: Uint8Array): 
           'handshake/secret',
           'the server does not know the secret of this cluster: check the address, and set the same --secret on both ends',
         )
+
+      const { cluster, about, mac } = message
       return {
-        other: { name: message.name, cluster: clusterFrom(message.cluster), version, about: message.about },
+        other: {
+          name: message.name,
+          cluster: clusterFrom(cluster),
+          version,
+          about,
+          connectionId: toHex(mac),
+        },
       }
     },
   }
@@ -199,7 +212,7 @@ export function createServerHandshake(find: FindServer, nonce: Uint8Array): Hand
       const { role, name, cluster } = hello
       return {
         reply: encodeHandshake({ kind: 'welcome', mac, ...welcome }),
-        other: { role, name, cluster: clusterFrom(cluster), service, version },
+        other: { role, name, cluster: clusterFrom(cluster), service, version, connectionId: toHex(mac) },
       }
     },
   }

@@ -9,6 +9,7 @@
  * The fingerprint only decides whether a call is parsed; responses are shared by parsed method and parameters
  * alone.
  */
+import { andThen } from '#base/lib/maybe-promise.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import type { MethodScan } from '#gateway/calls/method-scan.ts'
 import type { RouteOptions, RouteResult, Router } from '#gateway/routing/router.ts'
@@ -40,7 +41,7 @@ interface InFlightCall {
 }
 
 export interface CacheDeps {
-  readonly router: Pick<Router, 'route' | 'boundNow' | 'isSuspect'>
+  readonly router: Pick<Router, 'route' | 'boundNow' | 'isSuspect' | 'prefersLocal'>
   readonly head: { holders(): readonly string[] }
 }
 
@@ -70,7 +71,11 @@ export class ResponseCache {
    */
   route(scan: MethodScan, options: RouteOptions): RouteResult | Promise<RouteResult> {
     const { router } = this.#deps
-    const isShared = !scan.batch && this.#responses.bytesMax > 0 && scan.body.length <= CALL_BYTES_MAX
+
+    // The replica in this thread serves a light read faster than its key is computed, and caches the large results itself.
+    const isCheap = scan.needs.lane === 'light' && router.prefersLocal(scan.needs)
+    const isShared =
+      !isCheap && !scan.batch && this.#responses.bytesMax > 0 && scan.body.length <= CALL_BYTES_MAX
     const head = isShared ? router.boundNow(options) : undefined
     if (head === undefined || router.isSuspect(head, scan.needs, scan.body))
       return router.route(scan.body, options)
@@ -106,7 +111,7 @@ export class ResponseCache {
     print: number,
     known: Pick<InFlightCall, 'body' | 'call'>,
     options: RouteOptions,
-  ): Promise<RouteResult> {
+  ): RouteResult | Promise<RouteResult> {
     const flight = new SingleFlight<SharedResponse>(options.caller)
     const own = { print, flight, body: known.body, call: known.call }
     this.#flights[print % FINGERPRINTS] ??= own
@@ -115,7 +120,7 @@ export class ResponseCache {
     // have disconnected, so the call goes on if just the first one does.
     const { minBlock, untilMs, ownCalls, needs, avoided } = options
     const forAll: Required<RouteOptions> = { minBlock, untilMs, caller: flight, ownCalls, needs, avoided }
-    return this.#deps.router.route(own.body, forAll).then((routed) => {
+    return andThen(this.#deps.router.route(own.body, forAll), (routed) => {
       if (this.#flights[print % FINGERPRINTS] === own) this.#flights[print % FINGERPRINTS] = undefined
 
       const { call } = own

@@ -10,6 +10,7 @@
  * A batch is read at one block (P8 in docs/internals/promises.md), ids are returned exactly as written, and an object
  * whose existence is unknown is never reported as absent (P4).
  */
+import { andThen } from '#base/lib/maybe-promise.ts'
 import { bodyOf } from '#ethereum/rpc/server/response-texts.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { CODE } from '#ethereum/rpc/server/errors.ts'
@@ -115,7 +116,7 @@ export function createDispatcher(deps: DispatcherDeps): Dispatcher {
       }
       const options = routeOptions(limits, input.needs)
       const routed = deps.cache?.route(input, options) ?? deps.sources.router.route(input.body, options)
-      return routed instanceof Promise ? routed.then(finish) : finish(routed)
+      return andThen(routed, finish)
     },
   }
 }

@@ -3,7 +3,8 @@
  * limit and admission control before it is dispatched. The time that it waits in queues counts towards
  * its timeout.
  */
-import type { BodyHandler } from '#ethereum/rpc/server/response-texts.ts'
+import { andThen } from '#base/lib/maybe-promise.ts'
+import type { BodyHandler, SocketResponse } from '#ethereum/rpc/server/response-texts.ts'
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { HttpHandler, HttpRequest } from '#base/io/net/http.ts'
@@ -19,7 +20,7 @@ import {
   withHeader,
 } from '#ethereum/rpc/server/http.ts'
 import { AdmittedRequest } from '#gateway/auth/caller.ts'
-import type { Admission, AdmissionOutcome } from './admission.ts'
+import type { Admission, AdmissionRequest } from './admission.ts'
 import { type Calls, failure, isSettled, readCalls, type Settled } from '#gateway/calls/calls.ts'
 import { type MethodScan, scanMethods } from '#gateway/calls/method-scan.ts'
 import { toCallSource } from '#gateway/forward/origin.ts'
@@ -107,12 +108,12 @@ export function createRpcHandler(
 
   return {
     http: (request) => handleHttp(request, options.bodyBytesMax, pages),
-    async socket(body, caller: Caller) {
+    socket(body, caller: Caller) {
       deps.rate.count()
       const input = readInput(body, caller.sizes, deps)
-      const result =
-        typeof input === 'string' ? input : await dispatch(input, { minBlock: 0, caller }, (result) => result)
-      return typeof result === 'string' ? { jsons: [result] } : result
+      return typeof input === 'string'
+        ? toSocketResponse(input)
+        : dispatch(input, { minBlock: 0, caller }, toSocketResponse)
     },
   }
 }
@@ -147,68 +148,105 @@ type PinnedCaller = Caller &
 /** Converts the result of a dispatch into the response for HTTP or for a WebSocket. */
 type Finish<T> = (result: DispatchResult | string, caller: PinnedCaller) => T
 
+function toSocketResponse(result: DispatchResult | string): SocketResponse {
+  return typeof result === 'string' ? { jsons: [result] } : result
+}
+
 /**
- * Admits and dispatches one body. `finish` is a callback because a second async function would cost another
- * promise.
+ * Admits and dispatches one body, and returns synchronously if nothing has to wait. `finish` is a callback because
+ * chaining it would cost another promise.
  */
 type Dispatch = <T>(
   input: MethodScan | Calls,
   request: { readonly minBlock: number; readonly caller: PinnedCaller },
   finish: Finish<T>,
-) => Promise<T>
+) => T | Promise<T>
+
+interface TimedRequest extends RequestLimits, Pick<AdmissionRequest, 'bodyBytes'> {
+  readonly startMs: number
+  readonly caller: PinnedCaller
+}
 
 function createDispatch(timeMaxMs: number, deps: RpcHandlerDeps): Dispatch {
-  const { clock, metrics } = deps
-  return async (input, { minBlock, caller }, finish) => {
+  const { clock, dispatcher, admission } = deps
+
+  /** Dispatches an admitted body, and releases its slot when that has ended. */
+  const serve = <T>(input: MethodScan | Calls, request: TimedRequest, finish: Finish<T>): T | Promise<T> => {
+    const { caller } = request
+    const onResult = (result: DispatchResult | string): T => {
+      admission.release(request)
+      return finish(record({ input, request, isAdmitted: true }, result, deps), caller)
+    }
+    const onError = (error: unknown): never => {
+      admission.release(request)
+      throw error
+    }
+
+    let result: ReturnType<Dispatcher['dispatch']>
+    try {
+      const { pin } = caller
+      result =
+        pin === undefined
+          ? dispatcher.dispatch(input, request)
+          : dispatchPinned(input, { ...request, pin }, deps)
+    } catch (error) {
+      return onError(error)
+    }
+    return result instanceof Promise ? result.then(onResult, onError) : onResult(result)
+  }
+
+  return (input, { minBlock, caller }, finish) => {
     const { waitedMs = 0 } = caller
     const startMs = clock.nowMs() - waitedMs
+    const request = { minBlock, startMs, untilMs: startMs + timeMaxMs, caller, bodyBytes: input.body.length }
     deps.topics.observe(input.body)
-    const limits = {
-      minBlock,
-      untilMs: startMs + timeMaxMs,
-      caller,
-      bodyBytes: input.body.length,
-    }
 
     // A health check bypasses admission control and the wait for a fresher head, because proxies judge a backend by it.
-    const isHealthCheck = isSyncingCall(input)
-    let admission: AdmissionOutcome = 'admitted'
-    if (!isHealthCheck) {
-      const entry = waitedMs < timeMaxMs ? deps.admission.acquire(limits, input.methods) : 'late'
-      admission = typeof entry === 'string' ? entry : await entry
-    }
+    if (isSyncingCall(input))
+      return andThen(dispatcher.dispatch(input, request), (result) =>
+        finish(record({ input, request, isAdmitted: true }, result, deps), caller),
+      )
 
-    let result: DispatchResult | string
-    if (isHealthCheck) {
-      result = await deps.dispatcher.dispatch(input, limits)
-    } else if (admission !== 'admitted') {
-      result = failAll(input, admission === 'late' ? TIMED_OUT : TOO_MANY)
-    } else {
-      try {
-        if (caller.pin === undefined) result = await deps.dispatcher.dispatch(input, limits)
-        else result = await dispatchPinned(input, { ...limits, pin: caller.pin }, deps)
-      } finally {
-        deps.admission.release(limits)
-      }
-    }
+    const entry = waitedMs < timeMaxMs ? admission.acquire(request, input.methods) : 'late'
+    return andThen(entry, (outcome) => {
+      if (outcome === 'admitted') return serve(input, request, finish)
 
-    // Record the latency, and the outcome of each call.
-    const endMs = clock.nowMs()
-    metrics.requestDuration.observe((endMs - startMs) / 1_000)
-    const outcomes = typeof result === 'object' ? result.outcomes : undefined
-    const recorded = { startMs, endMs, usage: caller.usage, keyName: caller.keyName, count: input.count }
-    for (let i = 0; i < (outcomes ?? input.methods).length; i++)
-      deps.calls.record(input.methods[i] ?? '', outcomeAt(result, i), recorded)
-    deps.consumers.record(input, outcomes, recorded)
-
-    // Record the outcome of the request as a whole.
-    const mustRetry = typeof result === 'object' && result.retryLater
-    if (admission !== 'admitted') metrics.requests.add(1, OVERLOADED)
-    else if (typeof result === 'object') metrics.requests.add(1, mustRetry ? UNAVAILABLE : SERVED)
-    if (admission !== 'admitted' || endMs >= limits.untilMs || mustRetry) deps.failures.count()
-
-    return finish(result, caller)
+      const rejection = failAll(input, outcome === 'late' ? TIMED_OUT : TOO_MANY)
+      return finish(record({ input, request, isAdmitted: false }, rejection, deps), caller)
+    })
   }
+}
+
+interface EndedRequest {
+  readonly input: MethodScan | Calls
+  readonly request: TimedRequest
+  readonly isAdmitted: boolean
+}
+
+/** Records the result of a request in the metrics and statistics, and returns it. */
+function record(
+  { input, request, isAdmitted }: EndedRequest,
+  result: DispatchResult | string,
+  deps: RpcHandlerDeps,
+): DispatchResult | string {
+  const { clock, metrics } = deps
+  const { startMs, untilMs, caller } = request
+
+  // Record the latency, and the outcome of each call.
+  const endMs = clock.nowMs()
+  metrics.requestDuration.observe((endMs - startMs) / 1_000)
+  const outcomes = typeof result === 'object' ? result.outcomes : undefined
+  const recorded = { startMs, endMs, usage: caller.usage, keyName: caller.keyName, count: input.count }
+  for (let i = 0; i < (outcomes ?? input.methods).length; i++)
+    deps.calls.record(input.methods[i] ?? '', outcomeAt(result, i), recorded)
+  deps.consumers.record(input, outcomes, recorded)
+
+  // Record the outcome of the request as a whole.
+  const mustRetry = typeof result === 'object' && result.retryLater
+  if (!isAdmitted) metrics.requests.add(1, OVERLOADED)
+  else if (typeof result === 'object') metrics.requests.add(1, mustRetry ? UNAVAILABLE : SERVED)
+  if (!isAdmitted || endMs >= untilMs || mustRetry) deps.failures.count()
+  return result
 }
 
 function isSyncingCall(input: MethodScan | Calls): boolean {
@@ -260,7 +298,7 @@ function createPostHandler(dispatch: Dispatch, deps: RpcHandlerDeps): Endpoints<
         ? dispatch(input, { minBlock, caller }, render)
         : dispatchTraced(span, input, minBlock, caller)
     if (explanation === undefined) return response
-    return response.then((made) => withHeader(made, 'x-drover-explain', explanation.text()))
+    return andThen(response, (made) => withHeader(made, 'x-drover-explain', explanation.text()))
   }
 }
 

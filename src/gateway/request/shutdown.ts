@@ -37,15 +37,17 @@ export class Shutdown {
    * the calls in `body` instead, which `finish` renders.
    */
   track<T>(
-    run: () => Promise<T>,
+    run: () => T | Promise<T>,
     body: Uint8Array,
     finish: (rejection: DispatchResult | string) => T,
-  ): Promise<T> {
+  ): T | Promise<T> {
     // Do not start a request after the shutdown. It may have been waiting for its turn in the HTTP server or
     // in a WebSocket's queue.
-    if (this.#isOver) return Promise.resolve(finish(rejectionOf(body, 'unstarted')))
+    if (this.#isOver) return finish(rejectionOf(body, 'unstarted'))
 
     const work = run()
+    if (!(work instanceof Promise)) return work
+
     return new Promise((resolve, reject) => {
       const answer = (): void => resolve(finish(rejectionOf(body, 'started')))
       this.#waiting.add(answer)

@@ -12,6 +12,7 @@
  * Hedges have a budget, so that they do not double the load of a cluster that is slow everywhere.
  */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import { discard } from '#cluster/link/codec/response.ts'
 import type { Caller, Outcome } from '#cluster/link/requests.ts'
 import type { Clock, Timer } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
@@ -34,7 +35,7 @@ const HEDGED_BYTES_MAX = 4_096
  */
 const HEDGE_COST = 100
 const CREDIT_MAX = 100 * HEDGE_COST
-const LATE: Promise<Outcome> = Promise.resolve({ kind: 'late' })
+const LATE: Outcome = { kind: 'late' }
 
 export interface ReplicaRequest {
   readonly body: Uint8Array
@@ -48,7 +49,7 @@ export interface Attempt {
   readonly request: ReplicaRequest
   /** The replica stream that `outcome` comes from. It changes when a hedge wins. */
   holder: Holder
-  readonly outcome: Promise<Outcome>
+  readonly outcome: Outcome | Promise<Outcome>
   /** A hedged request in flight. If this attempt fails, it must be ended too. */
   hedge: Hedge | undefined
   /** Set while a hedge is delayed because of the distance to a replica. */
@@ -209,22 +210,25 @@ export class Attempts {
     const attempt = this.begin({ ...request, caller }, { holder, head }, 'unhedged')
     const cancel = (taken: Outcome): void => {
       cancelled.abort()
-      void attempt.outcome.then((outcome) => {
-        if (outcome !== taken) discard(outcome)
+      void Promise.resolve(attempt.outcome).then((outcome) => {
+        // An unused stream would go on counting as a request in flight on the link.
+        if (outcome !== taken && outcome.kind === 'response') discard(outcome.response)
       })
     }
     first.hedge = { attempt, cancel }
 
     // The hedge wins only if it responds first and has served every call, without asking the gateway to
     // forward or retry one. A win counts as a failure of the slow replica.
-    void Promise.race([first.outcome.then(() => undefined), attempt.outcome]).then((hedged) => {
-      if (hedged?.kind !== 'response') return
-      if (hedged.response.items.some(({ kind }) => kind === 'forward' || kind === 'retry')) return
+    void Promise.race([Promise.resolve(first.outcome).then(() => undefined), attempt.outcome]).then(
+      (hedged) => {
+        if (hedged?.kind !== 'response') return
+        if (hedged.response.items.some(({ kind }) => kind === 'forward' || kind === 'retry')) return
 
-      this.#recordFailure(slow)
-      first.holder = holder
-      end(hedged)
-    })
+        this.#recordFailure(slow)
+        first.holder = holder
+        end(hedged)
+      },
+    )
   }
 
   #recordFailure({ breaker, link }: Holder): void {
@@ -241,11 +245,11 @@ export class Attempts {
   #describe(holder: Holder, { part, lane }: Requirements): string {
     const able = this.#balancer.holding(part)
     const open = able.filter(({ breaker }) => breaker.isOpen).length
-    const { member, roundTrip } = holder.link
+    const { member, roundTrip, isLocal } = holder.link
     const nearer = able.filter(({ link }) => isFarther(roundTrip, link.roundTrip)).length
 
     const choice = `holders ${able.length}, nearer ${nearer}, open breakers ${open}, load ${loadOf(holder, lane)}`
-    const distance = `round trip ${distanceMs(roundTrip).toFixed(1)} ms`
+    const distance = isLocal ? 'in this thread' : `round trip ${distanceMs(roundTrip).toFixed(1)} ms`
     return `sent to ${member.name} (needs ${part}, ${lane}, ${choice}, ${distance})`
   }
 }
@@ -253,13 +257,4 @@ export class Attempts {
 /** Returns true for streams of different replicas. A link's `group` is its replica's main address. */
 function isApart(one: Link, other: Link): boolean {
   return one.group !== other.group
-}
-
-/**
- * Cancels an unused streamed response, which would otherwise go on counting as a request in flight on the
- * link.
- */
-function discard(outcome: Outcome): void {
-  const item = outcome.kind === 'response' ? outcome.response.items[0] : undefined
-  if (item?.kind === 'streamed') item.stream.cancel()
 }

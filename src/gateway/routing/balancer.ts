@@ -4,7 +4,11 @@
  * each of its calls reads one block or account, and otherwise in the `heavy` one. It needs a *part* of the
  * chain: the `state`, the `index` of transactions, receipts and logs, `all`, or only `headers`.
  *
- * Among the nearest holders, it picks the less loaded of two candidates (Mitzenmacher, "The Power of Two
+ * The *local* holder, which runs in this thread, gets every request whose data it has, because sending a light read
+ * elsewhere costs more than serving it. Heavy requests spill over if it has a queue and another holder is much less busy.
+ * Traces have no such preference.
+ *
+ * Otherwise, among the nearest holders, it picks the less loaded of two candidates (Mitzenmacher, "The Power of Two
  * Choices in Randomized Load Balancing", 2001), because the least loaded of all would get the requests of all
  * gateways at once. A request spills over to a farther holder if that should respond sooner, because of the
  * queue at the near one.
@@ -99,6 +103,11 @@ export class Balancer {
     return closed.length === 0 ? chosen : this.#choose(closed, needs)
   }
 
+  /** Returns true if the local holder is the first choice for a body. */
+  prefersLocal(needs: Requirements): boolean {
+    return preferredLocal(this.holding(needs.part), needs) !== undefined
+  }
+
   /**
    * Returns the part of the chain by which a body is routed. If the body needs all parts and no replica
    * stores them all, it goes to a replica with the index first, because only that can check a transaction
@@ -140,11 +149,32 @@ export class Balancer {
     // second attempt, which would otherwise use up a turn and skew the round-robin.
     if (holders.length === 1) return holders[0] as Holder
 
+    const local = preferredLocal(holders, needs)
+    if (local !== undefined) return needs.lane === 'light' ? local : this.#spill(local, holders, needs)
+
     this.#turn = (this.#turn + 1) & 0xfffffff
     const chosen = this.hasOnDemand
       ? this.#chooseByState(holders, needs)
       : soonest(holders, needs.lane, this.#turn)
     return needs.usesTraceCache ? tracingFirst(holders, chosen, this.#turn) : chosen
+  }
+
+  /**
+   * Chooses between the local holder and the others for a heavy request. Another one must halve the wait, because its load
+   * is only known from its last status, and threads that are equally busy gain nothing by exchanging requests.
+   */
+  #spill(local: Holder, holders: readonly Holder[], needs: Requirements): Holder {
+    const load = loadOf(local, 'heavy')
+    if (load < routingLimits.localHeavyLoadMax.value) return local
+
+    const other = this.#choose(
+      holders.filter((holder) => holder !== local),
+      needs,
+    )
+    if (fetchesState(other.link) && !needs.suitsOnDemand && !fetchesState(local.link)) return local
+
+    const savedMs = (load - 2 * loadOf(other, 'heavy')) * local.serviceMs.heavy
+    return savedMs > distanceMs(other.link.roundTrip) ? other : local
   }
 
   /**
@@ -186,6 +216,15 @@ export class Balancer {
     this.#heavyDeficit = Math.min(HEAVY_DEFICIT_MAX, this.#heavyDeficit + skipped)
     return withState
   }
+}
+
+/** Returns the local holder, unless the body is a trace, or another holder has state for it that the local one lacks. */
+function preferredLocal(holders: readonly Holder[], needs: Requirements): Holder | undefined {
+  if (needs.usesTraceCache || needs.isBackfill) return undefined
+
+  const local = holders.find(({ link }) => link.isLocal)
+  if (local === undefined || needs.suitsOnDemand || !fetchesState(local.link)) return local
+  return holders.every(({ link }) => fetchesState(link)) ? local : undefined
 }
 
 /**

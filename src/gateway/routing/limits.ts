@@ -28,6 +28,12 @@ export const routingLimits = {
     what: "load of the replica that gets the traces of recent blocks beyond another one's",
     over: 'the other replica also traces them',
   },
+  localHeavyLoadMax: {
+    value: 4,
+    unit: 'requests',
+    what: "heavy requests that are queued or running at the replica in a gateway's own thread",
+    over: 'a further one goes to another thread or replica, if that has less than half of the load',
+  },
   completeWaitMaxMs: {
     value: 3_000,
     unit: 'ms',

@@ -115,8 +115,12 @@ export function silentSinceMs(link: Link): number {
  * Returns when a member stops receiving requests, unless it sends another status. It is allowed two status
  * intervals plus the network's timeout, up to a fixed maximum. The network's timeout is included because a
  * status that TCP has to retransmit is late by a round trip and 200 ms.
+ *
+ * The replica in this thread is never overdue. Its status is late only after a pause that the gateway has shared.
  */
 export function statusDueMs(link: Link): number {
+  if (link.isLocal) return Number.POSITIVE_INFINITY
+
   const timeoutMs = 2 * STATUS_INTERVAL_MS.fast + link.roundTrip.timeoutMs()
   return silentSinceMs(link) + Math.min(timeoutMs, STATUS_TIMEOUT_MS.max)
 }

@@ -22,6 +22,8 @@ export interface Requirements {
   readonly needsComplete?: boolean
   /** Set if a replica's trace cache may serve it. All gateways then prefer the same replica. */
   readonly usesTraceCache?: boolean
+  /** Set for the trace of an old block. Those are spread over all replicas, without a preference for any. */
+  readonly isBackfill?: boolean
 }
 
 /**

@@ -7,6 +7,7 @@
  * a node or an upstream, the calls continue one by one (forward/call-route.ts), as do the calls that the
  * replica cannot serve.
  */
+import { andThen } from '#base/lib/maybe-promise.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { covers, type NeededPart } from '#ethereum/chain/part.ts'
 import type { HeadView } from '#gateway/head/head.ts'
@@ -120,8 +121,11 @@ export class Router {
     this.#startedMs = clock.nowMs()
   }
 
-  /** Serves a body of reads at a single head whose number is at least `minBlock`. */
-  async route(body: Uint8Array, given: RouteOptions): Promise<RouteResult> {
+  /**
+   * Serves a body of reads at a single head whose number is at least `minBlock`. Returns synchronously if the replica in
+   * this thread does.
+   */
+  route(body: Uint8Array, given: RouteOptions): RouteResult | Promise<RouteResult> {
     const { balancer, attempts, clock } = this.#replicas
     const arrivedMs = clock.nowMs()
     const head = this.#deps.head.bind(arrivedMs, given.minBlock, given.caller.burst)
@@ -143,21 +147,28 @@ export class Router {
     if (shouldWaitForNearer) return this.#plan(body, options, { arrivedMs })
 
     const attempt = attempts.begin({ body, needs, caller, untilMs }, { holder, head }, 'hedged')
-    const outcome = await attempt.outcome
-    attempts.end(attempt, outcome)
-    if (kind !== undefined && outcome.kind === 'response' && fetchesState(attempt.holder.link))
-      this.#coldCalls.record(kind, outcome.response.items)
+    const finish = (outcome: Outcome): RouteResult | Promise<RouteResult> => {
+      attempts.end(attempt, outcome)
+      if (kind !== undefined && outcome.kind === 'response' && fetchesState(attempt.holder.link))
+        this.#coldCalls.record(kind, outcome.response.items)
 
-    if (outcome.kind !== 'response' || outcome.response.items.some(isRetry))
-      return this.#plan(body, options, { arrivedMs, first: [attempt, outcome] })
+      if (outcome.kind !== 'response' || outcome.response.items.some(isRetry))
+        return this.#plan(body, options, { arrivedMs, first: [attempt, outcome] })
 
-    return {
-      kind: 'response',
-      response: attempts.resumable(attempt, outcome.response),
-      head,
-      from: attempt.holder.link,
-      wasSentOnce: attempt.hedge === undefined,
+      return {
+        kind: 'response',
+        response: attempts.resumable(attempt, outcome.response),
+        head,
+        from: attempt.holder.link,
+        wasSentOnce: attempt.hedge === undefined,
+      }
     }
+    return andThen(attempt.outcome, finish)
+  }
+
+  /** Returns true if a body with these requirements normally goes to the replica in this thread. */
+  prefersLocal(needs: Requirements): boolean {
+    return this.#replicas.balancer.prefersLocal(needs)
   }
 
   /**
@@ -334,7 +345,7 @@ export class Router {
   #nearerUntilMs(chosen: Link, at: HeadContext, part: NeededPart): number | undefined {
     const { links, balancer, clock } = this.#replicas
     const farMs = distanceMs(chosen.roundTrip)
-    if (farMs <= SAME_DISTANCE_MS) return undefined
+    if (farMs <= SAME_DISTANCE_MS || chosen.isLocal) return undefined
 
     const nowMs = clock.nowMs()
     if (this.#sentFar.position !== at.position) this.#sentFar = { position: at.position, sinceMs: nowMs }
@@ -415,5 +426,5 @@ function spreadIfBackfill(
 ): RouteOptions {
   const { needs } = options
   const isOld = needs?.usesTraceCache && at !== undefined && tracesOldBlock(body, at.head.number)
-  return isOld ? { ...options, needs: { ...needs, usesTraceCache: false } } : options
+  return isOld ? { ...options, needs: { ...needs, usesTraceCache: false, isBackfill: true } } : options
 }

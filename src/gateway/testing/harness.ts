@@ -32,6 +32,8 @@ interface HarnessOptions {
   readonly replicas: readonly (Partial<Parameters<typeof startStubReplica>[0]> & {
     readonly respond: StubHandler
   })[]
+  /** Puts the first replica into the gateway's thread. */
+  readonly hasLocal?: boolean
   readonly masters?: readonly StubHandler[]
   /** Returns the node subscriptions of the master with this index. */
   readonly subscribeAt?: (index: number, clock: Clock) => Subscribe
@@ -148,9 +150,10 @@ export async function openHarness(config: HarnessOptions) {
   }
 
   const sharing = config.isInGroup ? group.sharing(FOLLOWER) : undefined
+  const local = config.hasLocal ? () => replicas[0]?.port.local : undefined
   const gateway = startGateway(
     settingsUnderTest(config),
-    { ...gatewayDeps, methodLists: config.methodLists, sharing },
+    { ...gatewayDeps, methodLists: config.methodLists, sharing, local },
     scope,
   )
   await clock.advance(50)

@@ -7,7 +7,7 @@ import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { fromUtf8 } from '#base/lib/bytes.ts'
 import { createPrng } from '#base/lib/prng.ts'
 import type { Clock } from '#base/io/clock.ts'
-import { silent } from '#base/io/logger.ts'
+import { type Logger, silent } from '#base/io/logger.ts'
 import type { Transport } from '#base/io/net/transport.ts'
 import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
@@ -83,6 +83,7 @@ export async function startStubReplica(
     readonly historyFrom?: number
     readonly chainFrom?: number
     readonly streams?: number
+    readonly log?: Logger
     readonly forward?: LinkServerDeps['forward']
     readonly pending?: LinkServerDeps['pending']
   },
@@ -145,7 +146,7 @@ export async function startStubReplica(
       ...deps,
       clock,
       random: createPrng(options.address),
-      log: silent,
+      log: options.log ?? silent,
       handle(lent, context) {
         const body = lent.slice() // copy it, because a test may respond later
         replica.received.push({ body: fromUtf8(body), head: context.head })

@@ -17,7 +17,6 @@ const member = fc.record(
     streams: fc.integer({ min: 1, max: STREAMS_MAX }),
     recordVersion: u32,
     feed: text,
-    streamId: text,
     isDevNode: fc.constant(true),
     clientAgeMs: fc.maxSafeNat(),
   },

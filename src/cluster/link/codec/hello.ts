@@ -40,11 +40,6 @@ export interface Member {
   readonly isDevNode?: boolean | undefined
   /** For how long a master's node had been available at the handshake, or 0. Release 0.3.0 does not send it. */
   readonly clientAgeMs?: number | undefined
-  /**
-   * A random id of the link server that accepted this connection, by which a gateway recognizes the replica in its own
-   * thread. Release 0.4.0 does not send it.
-   */
-  readonly streamId?: string | undefined
 }
 
 const OPTIONS_MAX = 16
@@ -61,7 +56,6 @@ export function encodeMember(member: MemberInfo): Uint8Array {
   if (member.isOnDemand) options.push(['state', 'on-demand'])
   if (member.feed !== undefined) options.push(['feed', member.feed])
   if (member.clientAgeMs !== undefined) options.push(['client-age', String(member.clientAgeMs)])
-  if (member.streamId !== undefined) options.push(['stream', member.streamId])
 
   const chainId = BigInt(member.chainId)
   const out = new LinkWriter().u8(MEMBER_ROLES.indexOf(member.role))
@@ -97,14 +91,11 @@ export function decodeMember(bytes: Uint8Array): MemberInfo {
   return member
 }
 
-type MemberOptions = Pick<
-  Member,
-  'holds' | 'keepsTrie' | 'isOnDemand' | 'feed' | 'isDevNode' | 'clientAgeMs' | 'streamId'
->
+type MemberOptions = Pick<Member, 'holds' | 'keepsTrie' | 'isOnDemand' | 'feed' | 'isDevNode' | 'clientAgeMs'>
 
 /** Converts the named options to a member's fields. A field whose option is absent is left out. */
 function parseOptions(options: Readonly<Record<string, string>>): MemberOptions {
-  const { holds: value, trie, state, feed, client, stream, 'client-age': age = '' } = options
+  const { holds: value, trie, state, feed, client, 'client-age': age = '' } = options
   const holds = PARTS.find((part) => part === value)
   if (holds !== value) throw malformed('member stores an unknown part of the chain')
 
@@ -113,7 +104,6 @@ function parseOptions(options: Readonly<Record<string, string>>): MemberOptions 
   if (/^\d+$/.test(age)) parsed.clientAgeMs = Number(age)
   if (holds !== undefined) parsed.holds = holds
   if (feed !== undefined) parsed.feed = feed
-  if (stream !== undefined) parsed.streamId = stream
   if (state === 'on-demand') parsed.isOnDemand = true
   if (trie !== undefined) parsed.keepsTrie = true
   return parsed

@@ -26,7 +26,7 @@ export const PIECE_BYTES_MAX = 64 * 1024 - 16
  * Maximum length of an item that is decoded to a string. Longer items stay bytes. The HTTP server writes
  * shorter ones, such as most receipts, as strings anyway.
  */
-const TEXT_BYTES_MAX = 8_192
+export const TEXT_BYTES_MAX = 8_192
 /**
  * Limit on the bytes that a receiver buffers for all incomplete responses of one link. A replica's long
  * single response is streamed instead.
@@ -45,6 +45,12 @@ export function responseText({ items: [item], free }: RpcResponse): string | und
   const text = item.kind === 'responded' ? item.json : fromUtf8(joinParts(item.parts))
   free?.()
   return text
+}
+
+/** Releases the stream or the buffers of a response that nobody will read. */
+export function discard({ items: [item], free }: RpcResponse): void {
+  if (item?.kind === 'streamed') item.stream.cancel()
+  free?.()
 }
 
 /** The kinds of items on the wire. An item starts with a tag byte, which is the index of its kind plus flag bits. */
