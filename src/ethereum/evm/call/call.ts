@@ -79,18 +79,16 @@ export interface CallRunner {
 
 /** Creates a call runner, by default on this thread's shared call EVM. It must not be used from another thread. */
 export function createCallRunner(evm = callEvm()): CallRunner {
-  const environments = createEnvironments()
-
   function* callInSteps(input: CallInput, context: CallContext): Steps<CallOutcome> {
     const { gasMax } = context
-    const block = environments.of(context)
+    const block = callEnvironment(context)
     const gas = input.gas === undefined || input.gas > gasMax ? gasMax : input.gas
     const message = messageFrom(input, block, gas)
     if ('kind' in message) return message
 
     // Make geth's checks before execution. A tracer's `isFree` exempts the sender from fees, so it needs no
     // funds.
-    const seen = environments.seenBy(message, block)
+    const seen = environmentSeenBy(message, block)
     const rejection = preCheck(
       message,
       seen,
@@ -155,41 +153,37 @@ export function toCallOutcome(
   }
 }
 
+// The environments of calls are built once for each block, because the EVM skips reloading one that it has.
+const environments = new WeakMap<Header, { readonly rules: Rules; readonly environment: EvmEnvironment }>()
+/** The copies of an environment with a zero base fee (index 1), a zero blob base fee (2), or both (3). */
+const freeVariants = new WeakMap<EvmEnvironment, (EvmEnvironment | undefined)[]>()
+
+/** Returns the environment of the calls in a context. */
+export function callEnvironment({ header, rules, environment }: CallContext): EvmEnvironment {
+  if (environment !== undefined) return environment
+
+  const known = environments.get(header)
+  if (known?.rules === rules) return known.environment
+
+  const built = environmentOf(header, rules, 'call')
+  environments.set(header, { rules, environment: built })
+  return built
+}
+
 /**
- * Caches the environments of the most recently used block. Most calls use the same block and no gas price,
- * and the EVM instance skips reloading an unchanged environment.
+ * As in geth, lowers the base fee to 0 for a message without a gas price, so that BASEFEE returns 0. The same
+ * applies to the blob base fee.
  */
-function createEnvironments() {
-  let last: { header: Header; rules: Rules; priced: EvmEnvironment } | undefined
-  /** The copies of the environment `of` with a zero base fee (index 1), a zero blob base fee (2), or both (3). */
-  let free: { of: EvmEnvironment; variants: (EvmEnvironment | undefined)[] } | undefined
+function environmentSeenBy({ gasPrice, blobFeeCap }: Message, block: EvmEnvironment): EvmEnvironment {
+  const noFee = gasPrice === 0n
+  const noBlobFee = blobFeeCap === 0n && block.blob !== undefined
+  if (!noFee && !noBlobFee) return block
 
-  return {
-    of({ header, rules, environment }: CallContext): EvmEnvironment {
-      if (environment !== undefined) return environment
-      if (last?.header !== header || last.rules !== rules) {
-        last = { header, rules, priced: environmentOf(header, rules, 'call') }
-      }
-      return last.priced
-    },
-
-    /**
-     * As in geth, lowers the base fee to 0 for a message without a gas price, so that BASEFEE returns 0. The
-     * same applies to the blob base fee.
-     */
-    seenBy({ gasPrice, blobFeeCap }: Message, block: EvmEnvironment): EvmEnvironment {
-      const noFee = gasPrice === 0n
-      const noBlobFee = blobFeeCap === 0n && block.blob !== undefined
-      if (!noFee && !noBlobFee) return block
-
-      if (free?.of !== block) free = { of: block, variants: [] }
-      const variant = (noFee ? 1 : 0) + (noBlobFee ? 2 : 0)
-      free.variants[variant] ??= {
-        ...block,
-        ...(noFee && { baseFee: 0n }),
-        ...(noBlobFee && block.blob && { blob: { ...block.blob, gasPrice: 0n } }),
-      }
-      return free.variants[variant] as EvmEnvironment
-    },
-  }
+  let variants = freeVariants.get(block)
+  if (variants === undefined) freeVariants.set(block, (variants = []))
+  return (variants[(noFee ? 1 : 0) + (noBlobFee ? 2 : 0)] ??= {
+    ...block,
+    ...(noFee && { baseFee: 0n }),
+    ...(noBlobFee && block.blob && { blob: { ...block.blob, gasPrice: 0n } }),
+  })
 }

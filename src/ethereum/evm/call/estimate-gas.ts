@@ -5,8 +5,13 @@ import { isActive, type Rules } from '#ethereum/chain/fork/rules.ts'
 import { toHex } from '#base/lib/bytes.ts'
 import type { Steps } from '#base/lib/steps.ts'
 import { type EvmEnvironment, SPEC } from '#ethereum/revm/evm-values.ts'
-import type { CallContext, CallRunner, CallInput, CallOutcome } from './call.ts'
-import { environmentOf } from '#ethereum/evm/environment.ts'
+import {
+  type CallContext,
+  callEnvironment,
+  type CallInput,
+  type CallOutcome,
+  type CallRunner,
+} from './call.ts'
 import { TRANSACTION_GAS } from '#ethereum/evm/intrinsic-gas.ts'
 import { checkCallArgs } from '#ethereum/evm/message.ts'
 import { balanceOf, type MissingOutcome } from '#ethereum/evm/pre-check.ts'
@@ -46,7 +51,7 @@ export type Estimate =
  *   cannot pay; `failed` with the revert, halt, rejection or missing state
  */
 export function* estimateGas(caller: CallRunner, input: CallInput, context: CallContext): Steps<Estimate> {
-  const environment = asMined(context.environment ?? environmentOf(context.header, context.rules, 'call'))
+  const environment = asMined(callEnvironment(context))
   const conflict = checkCallArgs(input, environment)
   if (conflict !== undefined) return { kind: 'failed', outcome: conflict, gas: 0n }
 
