@@ -11,7 +11,6 @@ export const SLOW_UNIT_FILES: readonly string[] = [
   'src/cluster/control/server/control.sim.test.ts',
   'src/ethereum/evm/fast-path.test.ts',
   'src/ethereum/evm/simulate/empty-block-cache.test.ts',
-  'src/ethereum/evm/superblocks.test.ts',
   'src/cluster/feed/server/feed-host.port.test.ts',
   'src/gateway/node-load.test.ts',
   'src/gateway/self-check/self-check.test.ts',
@@ -92,8 +91,6 @@ export const LONG_FILES: readonly string[] = [
   'test/e2e/kafka/access.e2e.test.ts',
   // It throttles a cluster for two minutes.
   'test/e2e/kafka/quota.e2e.test.ts',
-  // It fuzzes for minutes.
-  'test/e2e/evm/superblocks.e2e.test.ts',
   // It restarts a replica many times.
   'test/e2e/store/damage.e2e.test.ts',
   // Tests of benchmarks and other development tools.

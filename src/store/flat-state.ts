@@ -67,12 +67,18 @@ export interface StatePosition extends Pick<Status, 'lastClearedAt'> {
   readonly hasPartialState: boolean
 }
 
+/** A state that can name the key of its last read. */
+export interface FlatStateView extends StateView {
+  /** Returns the tagged key of the last account or slot that was read. It is valid until the next read of any view. */
+  lastKey(kind: 'account' | 'slot'): Uint8Array
+}
+
 /**
  * Returns the state at a position. Only the view of a full state can list an account's slots.
  *
  * @param below opens the base state, which is read only for keys without a row
  */
-export function flatState(tx: Reads, position: StatePosition, below: () => BaseLayers): StateView {
+export function flatState(tx: Reads, position: StatePosition, below: () => BaseLayers): FlatStateView {
   return new FlatState(tx, position, below)
 }
 
@@ -130,7 +136,7 @@ const slotProbe = makeProbe('storage', SLOT_KEY_BYTES, Tag.slot)
 /** A view of the account hash in `slotProbe`. */
 const slotOwner = accountIn(slotProbe.tagged)
 
-class FlatState implements StateView {
+class FlatState implements FlatStateView {
   readonly hasStorage?: NonNullable<StateView['hasStorage']>
   readonly slotKeys?: NonNullable<StateView['slotKeys']>
 
@@ -168,6 +174,10 @@ class FlatState implements StateView {
     if (hash === undefined) return Lookup.absent
     out.set(hash)
     return Lookup.found
+  }
+
+  lastKey(kind: 'account' | 'slot'): Uint8Array {
+    return (kind === 'slot' ? slotProbe : accountProbe).tagged
   }
 
   #read(probe: Probe): Uint8Array | undefined {

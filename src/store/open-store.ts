@@ -67,8 +67,8 @@ import {
 import { getParts } from './parts.ts'
 import { plainSlots } from './preimages.ts'
 import type { MaintenanceTask, LogContext, StoreView } from './store-view.ts'
-import { CACHED_SLOTS_MAX, nativeReader, type ReaderSettings, type ReaderView } from './native-reader.ts'
-import { toReaderView } from './reader-view.ts'
+import { CACHED_SLOTS_MAX, type CachedView, type CacheSettings } from './state-cache.ts'
+import { stateRevision } from './state-revision.ts'
 import { StoreState } from './store-state.ts'
 import type { Store } from './store.ts'
 import {
@@ -105,7 +105,7 @@ export interface StoreOptions extends BaseSources {
    */
   readonly blockHistory?: number
   readonly policy?: MergePolicy
-  /** The number of slots in this thread's state cache (native-reader.ts). */
+  /** The number of slots in this thread's state cache (state-cache.ts). */
   readonly cachedSlotsMax?: number | undefined
 }
 
@@ -146,7 +146,7 @@ export function openStore(
   const shared = {
     layers,
     pageCache: kv.pageCache ?? alwaysWarm(),
-    reader: { cachedSlotsMax },
+    stateCache: { cachedSlotsMax },
     openedViews: 0,
   }
 
@@ -277,7 +277,7 @@ function verifyPart(identity: StoreIdentity | undefined, wanted: Part | undefine
 interface SharedByViews {
   readonly layers: BaseSources
   readonly pageCache: PageCache
-  readonly reader: ReaderSettings
+  readonly stateCache: CacheSettings
   openedViews: number
 }
 
@@ -288,7 +288,7 @@ function bindView(
   { hasPartialState, holds, compress, cache, policy }: WriteContext,
   shared: SharedByViews,
 ): StoreView {
-  const { layers, pageCache, reader } = shared
+  const { layers, pageCache, stateCache } = shared
   const order = ++shared.openedViews
   const { head } = status.heads
 
@@ -351,20 +351,21 @@ function bindView(
     return hasTrie ? trieAt(tx, { number, head: head.number, widening: status.widening }, pace) : undefined
   }
 
-  // Describe the view to the native reader, the Rust code through which the EVM reads state. These reads wait
-  // for the disk too, because they happen between two steps of the EVM, where a trial cannot handle a cold
-  // page.
-  let forReader: { readonly view: ReaderView | undefined } | undefined
-  const openForReader = (): ReaderView | undefined =>
-    toReaderView(tx, status, {
-      store: reader,
-      order,
-      diffLayers,
-      baseLayers: hasPartialState ? baseLayers : undefined,
-      hashAt: (number) =>
-        number === head.number ? head.hash : pageCache.run(undefined, () => hashAt(number)),
-    })
-  const readerView = () => (forReader ??= { view: pageCache.run(undefined, openForReader) }).view
+  // Describe the view to the state cache, unless the store is catching up, when its tables may mix the states
+  // of several blocks. These reads wait for the disk too, because they happen between two steps of the EVM,
+  // where a trial cannot handle a cold page.
+  let mayCache = stateCache.cachedSlotsMax > 0 && status.catchingUpTo === undefined
+  let described: CachedView | undefined
+  const describe = (): CachedView => ({
+    store: stateCache,
+    order,
+    revision: stateRevision(tx, status, hasPartialState ? baseLayers() : undefined),
+    head,
+    layers: diffLayers(),
+    lastClearedAt: status.lastClearedAt,
+    hashAt: (number) => (number === head.number ? head.hash : pageCache.run(undefined, () => hashAt(number))),
+  })
+  const cachedView = () => (mayCache ? (described ??= pageCache.run(undefined, describe)) : undefined)
 
   const positionOf = (number: number): StatePosition => {
     assert(
@@ -390,7 +391,7 @@ function bindView(
     holds,
     machine: () => readMachine(tx),
     stateAt: (number) =>
-      new StoreState(flatState(tx, positionOf(number), baseLayers), { number, pageCache, readerView }),
+      new StoreState(flatState(tx, positionOf(number), baseLayers), { number, pageCache, cachedView }),
     isInGap: (number) => isInGap(tx, status, number),
     provenance: (number) => readProvenance(tx, number),
     seeksAt: (number) => countSegments({ number, head: head.number, widening: status.widening }),
@@ -500,10 +501,7 @@ function bindView(
     compress,
     side: (key) => getParts(tx, 'side', sidePrefix(key)),
     release() {
-      // Detach the view from the native reader permanently, because the reader reads through `tx`.
-      if (forReader?.view !== undefined) nativeReader.release(forReader.view)
-      forReader = { view: undefined }
-
+      mayCache = false
       logRow.free()
       below?.release()
       tx.release()

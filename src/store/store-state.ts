@@ -1,8 +1,7 @@
 /**
- * The state that a store view offers. It reads accounts and slots through the thread's *native reader*, which
- * is Rust code with a cache (native-reader.ts). For keys that the reader cannot read, it falls back to the
- * *flat state*, which reads the store from JavaScript. The EVM uses the reader directly, and calls these
- * methods only for such keys.
+ * The state that a store view offers. It takes accounts and slots from the thread's state cache
+ * (state-cache.ts), and otherwise reads them from the store and caches them. The native EVM reads that cache
+ * itself, and calls these methods only for the keys that it does not find there.
  *
  * In a trial, which does not wait for the disk, it guesses the accounts and slots whose pages are *cold*: not
  * in memory. Neither a guess nor a key that the store lacks is cached.
@@ -11,13 +10,14 @@ import type { Address, Hash32 } from '#ethereum/chain/block/block-ref.ts'
 import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup, type StateView } from '#ethereum/chain/state-view.ts'
 import { type PageCache, WOULD_BLOCK } from '#base/io/storage/page-cache.ts'
 import { equalBytes, fromHex } from '#base/lib/bytes.ts'
-import { NOT_SELECTED, nativeReader, type ReaderView } from './native-reader.ts'
+import type { FlatStateView } from './flat-state.ts'
+import { type CachedView, stateCache } from './state-cache.ts'
 
 const SLOT_BYTES = 32
 const CODE_HASH_AT = 40
 const EMPTY_CODE = fromHex(EMPTY_CODE_HASH)
-const accountValue = nativeReader.value.subarray(0, ACCOUNT_BYTES)
-const slotValue = nativeReader.value.subarray(0, SLOT_BYTES)
+const accountValue = stateCache.value.subarray(0, ACCOUNT_BYTES)
+const slotValue = stateCache.value.subarray(0, SLOT_BYTES)
 
 /**
  * The guess for a slot on a cold page: 2^96. That is enough for a token balance or an allowance, so that a
@@ -31,11 +31,8 @@ export const GUESSED_ACCOUNT = Uint8Array.of(...new Uint8Array(8), ...GUESSED_SL
 interface Source {
   readonly number: number
   readonly pageCache: PageCache
-  /**
-   * Returns the view's description for the native reader. It is undefined if the reader cannot read the view,
-   * or if the view has been released.
-   */
-  readonly readerView: () => ReaderView | undefined
+  /** Describes the view to the state cache. Returns undefined if its values must not be cached, or once it is released. */
+  readonly cachedView: () => CachedView | undefined
 }
 
 /** The state after one block. */
@@ -43,23 +40,19 @@ export class StoreState implements StateView {
   readonly hasStorage?: NonNullable<StateView['hasStorage']>
   readonly slotKeys?: NonNullable<StateView['slotKeys']>
 
-  readonly #flat: StateView
+  readonly #flat: FlatStateView
   readonly #source: Source
 
-  constructor(flat: StateView, source: Source) {
+  constructor(flat: FlatStateView, source: Source) {
     this.#flat = flat
     this.#source = source
     if (flat.hasStorage) this.hasStorage = flat.hasStorage.bind(flat)
     if (flat.slotKeys) this.slotKeys = flat.slotKeys.bind(flat)
   }
 
-  /**
-   * Makes this the state that the native reader reads. Returns its id, or `NOT_SELECTED` if the reader cannot
-   * read it.
-   */
-  select(): number {
-    const view = this.#source.readerView()
-    return view === undefined ? NOT_SELECTED : nativeReader.select(view, this.#source.number)
+  cachedAt(): number | undefined {
+    const view = this.#source.cachedView()
+    return view !== undefined && stateCache.follow(view) ? this.#source.number : undefined
   }
 
   account(address: Address, out: Uint8Array): Lookup {
@@ -109,30 +102,27 @@ export class StoreState implements StateView {
     return this.#flat.blockHash(number, out)
   }
 
-  /**
-   * Reads an account into `accountValue`. If the native reader cannot read it, takes it from the flat state,
-   * and adds it to the reader's cache unless the store lacks it (`missing`). In the reader's buffer, the byte
-   * after the account says whether it exists.
-   */
+  /** Reads an account into `accountValue`. In the cache, the byte after the account says whether it exists. */
   #readAccount(address: Address): Lookup {
-    const id = this.select()
-    if (nativeReader.read(id, address)) return nativeReader.value[ACCOUNT_BYTES] as Lookup
+    const number = this.cachedAt()
+    if (number !== undefined && stateCache.get(number, address))
+      return stateCache.value[ACCOUNT_BYTES] as Lookup
 
     const found = this.#flat.account(address, accountValue)
-    nativeReader.value[ACCOUNT_BYTES] = found
-    if (found !== Lookup.missing) nativeReader.remember(id, 'account')
+    stateCache.value[ACCOUNT_BYTES] = found
+    if (number !== undefined && found !== Lookup.missing)
+      stateCache.put(number, this.#flat.lastKey('account'))
     return found
   }
 
-  /**
-   * Reads a slot into `slotValue`, from the native reader or else from the flat state, like `#readAccount`.
-   */
+  /** Reads a slot into `slotValue`. */
   #readSlot(address: Address, slot: Hash32): Lookup {
-    const id = this.select()
-    if (nativeReader.read(id, address, slot)) return isZero(slotValue) ? Lookup.absent : Lookup.found
+    const number = this.cachedAt()
+    if (number !== undefined && stateCache.get(number, address, slot))
+      return isZero(slotValue) ? Lookup.absent : Lookup.found
 
     const found = this.#flat.slot(address, slot, slotValue)
-    if (found !== Lookup.missing) nativeReader.remember(id, 'slot')
+    if (number !== undefined && found !== Lookup.missing) stateCache.put(number, this.#flat.lastKey('slot'))
     return found
   }
 

@@ -1,9 +1,8 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import test from 'node:test'
-import { addon, NEEDS_ADDON, withNewInstances } from '#test/support/evm-builds.ts'
+import { withNewInstances } from '#test/support/evm-builds.ts'
 import { needs, testData } from '#test/support/prerequisites.ts'
-import { withSuperblocks } from '#test/support/superblocks.ts'
 import { runBlocks } from '#test/conformance/runner/blocks.ts'
 import { blockFiles, readBlock, readCodes } from '#test/conformance/runner/recorded-block.ts'
 import { configText } from '#ethereum/chain/fork/later-forks.ts'
@@ -25,16 +24,8 @@ test(
   executeAll,
 )
 
-test(
-  'recorded mainnet blocks have the same results with superblocks forced on (native)',
-  { ...NEEDS_ADDON, ...needs('mainnet-blocks') },
-  () => withNewInstances(addon, () => withSuperblocks('always', executeAll)),
-)
-
-test(
-  'recorded mainnet blocks have the same results with superblocks forced on (WebAssembly)',
-  needs('mainnet-blocks'),
-  () => withNewInstances(undefined, () => withSuperblocks('always', executeAll)),
+test('WebAssembly executes the recorded mainnet blocks too', needs('mainnet-blocks'), () =>
+  withNewInstances(undefined, executeAll),
 )
 
 test(

@@ -6,7 +6,6 @@ import { runStateTests } from '#test/conformance/runner/state-tests/run.ts'
 import { addon, NEEDS_ADDON, withNewInstances } from '#test/support/evm-builds.ts'
 import { needs, testData } from '#test/support/prerequisites.ts'
 import { sized } from '#test/support/size.ts'
-import { withSuperblocks } from '#test/support/superblocks.ts'
 
 const dir = testData('state-tests')
 
@@ -18,18 +17,6 @@ test(
 
 test('Ethereum’s official tests pass, or fail as listed (WebAssembly)', needs('state-tests'), () =>
   withNewInstances(undefined, runSelection),
-)
-
-test(
-  'Ethereum’s official tests have the same results with superblocks forced on (native)',
-  { ...NEEDS_ADDON, ...needs('state-tests') },
-  () => withNewInstances(addon, () => withSuperblocks('always', runSelection)),
-)
-
-test(
-  'Ethereum’s official tests have the same results with superblocks forced on (WebAssembly)',
-  needs('state-tests'),
-  () => withNewInstances(undefined, () => withSuperblocks('always', runSelection)),
 )
 
 test('runStateTests fails on any outcome but the expected or the listed one', needs('state-tests'), () => {

@@ -1,4 +1,4 @@
-//! 256-bit arithmetic for the two optimised ways of running bytecode (fast_path.rs and superblocks/). A word consists of four
+//! 256-bit arithmetic for the interpreter's fast path, the optimised loop in fast_path.rs. A word consists of four
 //! 64-bit limbs. WebAssembly has no 128-bit product or quotient, so revm's integers call a library function for each pair of
 //! limbs. In the WebAssembly build, the functions here avoid those calls by using only 64-bit operations.
 use core::mem::transmute;

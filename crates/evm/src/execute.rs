@@ -108,17 +108,12 @@ pub extern "C-unwind" fn set_env(length: usize) -> i32 {
 /// memory in bytes.
 #[cfg_attr(target_family = "wasm", unsafe(no_mangle))]
 pub extern "C-unwind" fn call(length: usize, kinds: u32, steps_bytes_max: f64, id: u32) -> usize {
-    match read_transaction(input(length)) {
-        Ok((transaction, fee_mode)) => start_call(transaction, fee_mode, TraceOptions { kinds, steps_bytes_max }, id),
-        Err(_) => {
-            write_failure(output(), Status::Malformed, "malformed transaction");
-            0
-        }
-    }
-}
+    let Ok((transaction, fee_mode)) = read_transaction(input(length)) else {
+        write_failure(output(), Status::Malformed, "malformed transaction");
+        return 0;
+    };
+    let options = TraceOptions { kinds, steps_bytes_max };
 
-/// Like `call`, for a transaction that has been decoded.
-pub fn start_call(transaction: TxEnv, fee_mode: FeeMode, options: TraceOptions, id: u32) -> usize {
     // Build a new EVM if a suspended call has taken the previous one.
     let slot = instance().call.get();
     if slot.is_none() {
@@ -200,7 +195,6 @@ pub extern "C-unwind" fn block_begin() -> i32 {
         )
     });
 
-    evm.ctx.chain.is_block_session = true;
     let builds_access_list = environment.cfg.spec.is_enabled_in(SpecId::AMSTERDAM);
     evm.ctx.journaled_state.db_mut().bal_state.bal_builder = builds_access_list.then(Bal::new);
     Status::Success as i32

@@ -1,6 +1,8 @@
 //! An interpreter fast path that runs consecutive simple instructions in one loop. revm makes an indirect call for each
 //! instruction and keeps its counters in memory, both of which are expensive in WebAssembly.
 //!
+//! Dispatch is most of the cost, so some frequent sequences, such as a push and a jump, run as one step.
+//!
 //! The loop exits *before* any instruction that it does not implement, that would fail, or that would expand memory.
 //! revm executes that instruction, so all errors come from revm. A trace of each instruction disables the fast path, which lets
 //! `src/ethereum/evm/fast-path.test.ts` compare its results with those of revm's own loop.
@@ -121,6 +123,13 @@ pub fn run_fast_path(interpreter: &mut Interpreter, gas_max: u64) {
                 SLT => binary!(3, |a, b| small(is_less_signed(a, b))),
                 SGT => binary!(3, |a, b| small(is_less_signed(b, a))),
                 EQ => binary!(3, |a, b| small(is_zero(&(a ^ b)))),
+                ISZERO if *at.add(1) == PUSH2 && *at.add(4) == JUMPI && top > bottom && top != full => {
+                    if is_zero(&word!(1)) {
+                        step!(3 + 3 + 10 + 1, 1 => 0, jump!(u16::from_be_bytes([*at.add(2), *at.add(3)]).into()))
+                    } else {
+                        step!(3 + 3 + 10, 1 => 0, at = at.add(4))
+                    }
+                }
                 ISZERO => unary!(3, |a| small(is_zero(a))),
                 AND => binary!(3, |a, b| a & b),
                 OR => binary!(3, |a, b| a | b),
@@ -147,7 +156,12 @@ pub fn run_fast_path(interpreter: &mut Interpreter, gas_max: u64) {
                 RETURNDATASIZE if spec.is_enabled_in(SpecId::BYZANTIUM) => {
                     push!(2, small(interpreter.return_data.0.len() as u64))
                 }
-                POP => step!(2, 1 => 0, ()),
+                POP => {
+                    step!(2, 1 => 0, {});
+                    if *at == POP {
+                        step!(2, 1 => 0, {})
+                    }
+                }
                 MLOAD => unary!(3, |offset| {
                     let Some(bytes) = memory_word(memory, offset) else { break };
                     U256::from_be_bytes(*bytes)
@@ -157,18 +171,40 @@ pub fn run_fast_path(interpreter: &mut Interpreter, gas_max: u64) {
                     *bytes = word!(2).to_be_bytes();
                 }),
                 JUMP => step!(8 + 1, 1 => 0, jump!(saturating_usize(&word!(1)))),
-                JUMPI if top.wrapping_sub(2) >= bottom && is_zero(&word!(2)) => step!(10, 2 => 0, ()),
+                JUMPI if top.wrapping_sub(2) >= bottom && is_zero(&word!(2)) => step!(10, 2 => 0, {}),
                 JUMPI => step!(10 + 1, 2 => 0, jump!(saturating_usize(&word!(1)))),
-                JUMPDEST => step!(1, 0 => 0, ()),
+                JUMPDEST => step!(1, 0 => 0, {}),
                 PUSH0 if spec.is_enabled_in(SpecId::SHANGHAI) => push!(2, U256::ZERO),
-                PUSH1 => push!(3, {
-                    at = at.add(1);
-                    small(*at)
-                }),
-                PUSH2 => push!(3, {
-                    at = at.add(2);
-                    small(u16::from_be_bytes([*at.sub(1), *at]))
-                }),
+                PUSH1 if top != full => {
+                    let value = *at.add(1);
+                    match *at.add(2) {
+                        ADD => unary!(3 + 3, |a| {
+                            at = at.add(2);
+                            a.wrapping_add(small(value))
+                        }),
+                        MLOAD => push!(3 + 3, {
+                            let Some(bytes) = memory_word(memory, &small(value)) else { break };
+                            at = at.add(2);
+                            U256::from_be_bytes(*bytes)
+                        }),
+                        _ => push!(3, {
+                            at = at.add(1);
+                            small(value)
+                        }),
+                    }
+                }
+                PUSH2 if top != full => {
+                    let value = u16::from_be_bytes([*at.add(1), *at.add(2)]);
+                    match *at.add(3) {
+                        JUMP => step!(3 + 8 + 1, 0 => 0, jump!(value.into())),
+                        JUMPI if top > bottom && is_zero(&word!(1)) => step!(3 + 10, 1 => 0, at = at.add(3)),
+                        JUMPI => step!(3 + 10 + 1, 1 => 0, jump!(value.into())),
+                        _ => push!(3, {
+                            at = at.add(2);
+                            small(value)
+                        }),
+                    }
+                }
                 // These opcodes are listed one by one, because the compiler leaves range patterns out of its jump table.
                 PUSH3 | PUSH4 | PUSH5 | PUSH6 | PUSH7 | PUSH8 | PUSH9 | PUSH10 | PUSH11 | PUSH12 | PUSH13 | PUSH14 | PUSH15
                 | PUSH16 | PUSH17 | PUSH18 | PUSH19 | PUSH20 | PUSH21 | PUSH22 | PUSH23 | PUSH24 | PUSH25 | PUSH26 | PUSH27
@@ -193,7 +229,14 @@ pub fn run_fast_path(interpreter: &mut Interpreter, gas_max: u64) {
                 SWAP1 | SWAP2 | SWAP3 | SWAP4 | SWAP5 | SWAP6 | SWAP7 | SWAP8 | SWAP9 | SWAP10 | SWAP11 | SWAP12 | SWAP13
                 | SWAP14 | SWAP15 | SWAP16 => {
                     let n = usize::from(opcode - SWAP1) + 2;
-                    step!(3, n => n, core::mem::swap(&mut word!(1), &mut word!(n)))
+                    if *at.add(1) == POP {
+                        step!(3 + 2, n => n - 1, {
+                            word!(n) = word!(1);
+                            at = at.add(1);
+                        })
+                    } else {
+                        step!(3, n => n, (word!(1), word!(n)) = (word!(n), word!(1)))
+                    }
                 }
                 _ => break,
             }
@@ -221,7 +264,7 @@ fn address_of_input(interpreter: &Interpreter) -> *const [u8] {
 
 /// Returns the 32 bytes of memory at `offset`, or `None` if the memory would have to expand to include them.
 #[inline(always)]
-pub fn memory_word<'a>(memory: &'a mut [u8], offset: &U256) -> Option<&'a mut [u8; 32]> {
+fn memory_word<'a>(memory: &'a mut [u8], offset: &U256) -> Option<&'a mut [u8; 32]> {
     memory.get_mut(saturating_usize(offset)..)?.first_chunk_mut()
 }
 

@@ -61,8 +61,8 @@ type OpContext<'a, DB> = InstructionContext<'a, Ctx<DB>, EthInterpreter>;
 #[derive(Clone, Copy, PartialEq)]
 pub struct Opcodes {
     bits: [u8; 32],
-    /// True if the set includes every opcode that the two optimised interpreters (fast_path.rs and superblocks/) run
-    /// themselves. Both bypass revm's instruction table, which is where unconfirmed opcodes are rejected.
+    /// True if the set includes every opcode that fast_path.rs runs itself. It bypasses revm's instruction table, which is
+    /// where unconfirmed opcodes are rejected.
     pub allow_fast_path: bool,
 }
 

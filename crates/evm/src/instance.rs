@@ -9,7 +9,6 @@ use crate::{
     execute::{Evm, SuspendedCall},
     host::{CodeCache, HostDb},
     instructions::FUEL_PER_POLL,
-    superblocks::Mode,
 };
 use revm::database::State;
 use std::{cell::UnsafeCell, collections::BTreeMap};
@@ -44,8 +43,6 @@ pub struct Instance {
     pub(crate) input: Field<Vec<u8>>,
     pub(crate) output: Field<Vec<u8>>,
     pub(crate) codes: Field<CodeCache>,
-    /// Which code is translated into *superblocks*, straight paths of operations that run faster than its bytecode.
-    pub(crate) superblocks: Field<Mode>,
 
     pub(crate) environment: Field<Option<Environment>>,
     /// The EVM that runs calls. A suspended call takes it along, and the next call then builds a new one.
@@ -83,7 +80,6 @@ impl Instance {
             input: Field::new(Vec::new()),
             output: Field::new(Vec::new()),
             codes: Field::new(CodeCache::EMPTY),
-            superblocks: Field::new(Mode::Hot),
             environment: Field::new(None),
             call: Field::new(None),
             block: Field::new(None),

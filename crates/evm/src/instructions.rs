@@ -102,7 +102,7 @@ pub fn consume_fuel(gas_left: u64) -> u64 {
 
 /// Consumes fuel for work that gas does not measure.
 #[inline(always)]
-pub fn charge_fuel(cost: u64) {
+fn charge_fuel(cost: u64) {
     *instance().fuel.get() = instance().fuel.get().saturating_sub(cost);
 }
 
@@ -132,7 +132,7 @@ fn poll_host<DB: Database>(context: &mut Ctx<DB>) -> Result<(), InstructionResul
 
 /// Checks the fuel after an instruction has completed, and leaves the interpreter if the host asks to suspend.
 #[inline(always)]
-pub fn checkpoint<DB: Database>(op: &mut OpContext<'_, DB>) -> Result<(), InstructionResult> {
+fn checkpoint<DB: Database>(op: &mut OpContext<'_, DB>) -> Result<(), InstructionResult> {
     match consume_fuel(op.interpreter.gas.remaining()) {
         0 => poll_or_suspend(op.interpreter, op.host),
         _ => Ok(()),

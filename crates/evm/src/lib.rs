@@ -16,8 +16,6 @@ mod host;
 mod instance;
 mod instructions;
 #[cfg(not(target_family = "wasm"))]
-pub mod json_call;
-#[cfg(not(target_family = "wasm"))]
 pub mod native;
 mod opcode_usage;
 mod operands;
@@ -26,9 +24,8 @@ mod precompiles;
 mod rules;
 mod short_keccak;
 #[cfg(not(target_family = "wasm"))]
-pub mod state;
+pub mod state_cache;
 mod struct_logger;
-mod superblocks;
 mod touched;
 mod tracer;
 mod vm_trace;
@@ -38,10 +35,8 @@ mod wasm;
 pub use host::{INVALID_INPUT, is_invalid_input};
 use instance::instance;
 
-/// Sets the size limit of the bytecode cache, and which code is translated into superblocks, a faster form of its frequently
-/// run paths (`superblocks::Mode`). Returns the bytes that were in use before the call.
+/// Sets the size limit of the bytecode cache. Returns the bytes that were in use before the call.
 #[cfg_attr(target_family = "wasm", unsafe(no_mangle))]
-pub extern "C-unwind" fn code_cache(bytes_max: usize, superblocks: u32) -> usize {
-    *instance().superblocks.get() = superblocks.into();
+pub extern "C-unwind" fn code_cache(bytes_max: usize) -> usize {
     instance().codes.get().limit(bytes_max)
 }

@@ -11,8 +11,7 @@ use crate::{
     execute::*,
     host::{ACCOUNT_BYTES, HostError, RESULT_BYTES, has_code},
     instance::in_buf,
-    json_call::call_json,
-    state::{Account, CODE_HASH, EXISTS_AT, with_reader},
+    state_cache::{Account, Key, STATE_CACHE},
 };
 use revm::{
     interpreter::CallInputs,
@@ -22,13 +21,13 @@ use revm::{
 use std::{cell::Cell, ptr::null, slice};
 
 // Offsets in the window, which begins with the number of the import and its arguments, each as u32.
-/// The id, as u32, of the block's state that this execution reads in the *native reader*, which reads the store without calling
-/// the host (state/mod.rs). It is 0 if every read must go to the host.
-const SELECTION: usize = 28;
+/// The number, as u32, of the block at which this execution reads the state cache (state_cache.rs), plus 1. It is 0 if every
+/// read must go to the host.
+const CACHED_BLOCK: usize = 28;
 /// The key that an import reads, in up to two parts of 32 bytes.
 const KEY: usize = 32;
-/// The result of an import.
-const OUT: usize = 96;
+/// The result of an import, or the output of an export if it fits.
+pub const OUT: usize = 96;
 pub const WINDOW_BYTES: usize = OUT + RESULT_BYTES;
 
 /// The imports, in the order of the numbers by which the host knows them.
@@ -95,26 +94,25 @@ impl Instance {
         assert!(!in_buf(length).is_null(), "the input is too long");
         instance().input.get()[..length].copy_from_slice(input);
 
-        let done = |()| 0.0;
         match export {
-            0 => code_cache(a as usize, b as u32) as f64,
-            1 => set_env(length).into(),
-            2 => call(length, a as u32, b, c as u32) as f64,
-            3 => call_resume(a as u32) as f64,
-            4 => done(call_abandon(a as u32)),
-            5 => block_begin().into(),
-            6 => block_access_index(a as u32).into(),
-            7 => done(block_tx(length, a as u32, b)),
-            8 => done(block_system_call(length)),
-            9 => block_credit(length).into(),
-            10 => block_account().into(),
-            11 => block_slot().into(),
-            12 => block_set_code(length).into(),
-            13 => block_finish().into(),
-            14 => done(block_abandon()),
-            15 => call_json(length, a as u64, b as u32, c as u32) as f64,
+            0 => return code_cache(a as usize) as f64,
+            1 => return set_env(length).into(),
+            2 => return call(length, a as u32, b, c as u32) as f64,
+            3 => return call_resume(a as u32) as f64,
+            4 => call_abandon(a as u32),
+            5 => return block_begin().into(),
+            6 => return block_access_index(a as u32).into(),
+            7 => block_tx(length, a as u32, b),
+            8 => block_system_call(length),
+            9 => return block_credit(length).into(),
+            10 => return block_account().into(),
+            11 => return block_slot().into(),
+            12 => return block_set_code(length).into(),
+            13 => return block_finish().into(),
+            14 => block_abandon(),
             _ => panic!("there is no export {export}"),
         }
+        0.0
     }
 
     pub fn output(&self) -> &[u8] {
@@ -130,10 +128,10 @@ fn prepare<const N: usize>(import: Import, arguments: [u32; N], key: &[&[u8]]) -
     // SAFETY: the host does not run while the slice exists.
     let window = unsafe { slice::from_raw_parts_mut(host.window(), OUT) };
 
-    for (field, number) in window.chunks_exact_mut(4).zip([import as u32].into_iter().chain(arguments)) {
+    for (field, number) in window.as_chunks_mut::<4>().0.iter_mut().zip([import as u32].into_iter().chain(arguments)) {
         field.copy_from_slice(&number.to_le_bytes());
     }
-    for (field, part) in window[KEY..].chunks_exact_mut(32).zip(key) {
+    for (field, part) in window[KEY..].as_chunks_mut::<32>().0.iter_mut().zip(key) {
         field[..part.len()].copy_from_slice(part);
     }
     host
@@ -157,24 +155,31 @@ pub(crate) mod imports {
         }
     }
 
-    /// Returns the id of the state that the host has selected in this thread's native reader.
+    /// Returns the block at which the state cache may be read, if there is one.
     #[inline(always)]
-    fn selection() -> u32 {
+    fn cached_block() -> Option<u32> {
         // SAFETY: the four bytes lie within the window, and the host is not running.
-        unsafe { host().window().add(SELECTION).cast::<u32>().read_unaligned() }
+        unsafe { host().window().add(CACHED_BLOCK).cast::<u32>().read_unaligned() }.checked_sub(1)
+    }
+
+    /// Returns a cached account, but that of a contract only if its code is cached too. Otherwise the host will be asked for the
+    /// code by its hash. It can fetch missing code only by address, so it must have seen the account.
+    #[inline(always)]
+    fn cached_account(address: [u8; 20]) -> Option<Account> {
+        let block = cached_block()?;
+        let account = STATE_CACHE.with_borrow_mut(|cache| cache.accounts.get(&Key { address, slot: [0; 32] }, block).copied())?;
+
+        let [.., exists] = account;
+        let code_hash = B256::from_slice(&account[ACCOUNT_BYTES - 32..ACCOUNT_BYTES]);
+        (exists == 0 || has_code(&code_hash)).then_some(account)
     }
 
     pub unsafe fn account(address: *const u8, out: *mut u8) -> i32 {
         unsafe {
-            // Try the native reader first. Use its result for a contract only if the code is cached. If the code is not, the host
-            // will be asked for it by its hash, but can fetch missing code only by address, so it must have seen the account.
-            let account = with_reader(|reader| reader.account(selection(), &*address.cast()));
-            let needs_no_code = |account: &Account| account[EXISTS_AT] == 0 || has_code(&B256::from_slice(&account[CODE_HASH]));
-
-            match account.filter(needs_no_code) {
-                Some(account) => {
-                    out.copy_from_nonoverlapping(account.as_ptr(), ACCOUNT_BYTES);
-                    account[EXISTS_AT].into()
+            match cached_account(*address.cast()) {
+                Some([record @ .., exists]) => {
+                    out.copy_from_nonoverlapping(record.as_ptr(), ACCOUNT_BYTES);
+                    exists.into()
                 }
                 None => read(prepare(Import::Account, [], &[bytes(address, 20)]), out, ACCOUNT_BYTES),
             }
@@ -183,12 +188,13 @@ pub(crate) mod imports {
 
     pub unsafe fn storage(address: *const u8, slot: *const u8, out: *mut u8) -> i32 {
         unsafe {
-            match with_reader(|reader| reader.slot(selection(), &*address.cast(), &*slot.cast())) {
+            let key = Key { address: *address.cast(), slot: *slot.cast() };
+            match cached_block().and_then(|block| STATE_CACHE.with_borrow_mut(|cache| cache.slots.get(&key, block).copied())) {
                 Some(value) => {
                     out.copy_from_nonoverlapping(value.as_ptr(), 32);
                     1
                 }
-                None => read(prepare(Import::Storage, [], &[bytes(address, 20), bytes(slot, 32)]), out, 32),
+                None => read(prepare(Import::Storage, [], &[&key.address, &key.slot]), out, 32),
             }
         }
     }

@@ -1,10 +1,6 @@
 //! Recovers the operands of a failed instruction. Some of geth's error messages depend on them, but revm has already
 //! popped them from the stack when it halts.
-use crate::{
-    execute::Evm,
-    instance::instance,
-    superblocks::{self, Frame},
-};
+use crate::{execute::Evm, instance::instance};
 use revm::{
     Database,
     bytecode::opcode::*,
@@ -17,27 +13,20 @@ use revm::{
     primitives::U256,
 };
 
-/// Runs the current call frame until it makes a call or ends. Frequently run code runs in a translated form (superblocks/), and
-/// other code one instruction at a time.
+/// Runs the current call frame until it makes a call or ends.
 ///
 /// This replaces revm's loop, which does not record whether the last instruction could pay its static cost. `operands` needs to
 /// know that, because an instruction that could not has popped nothing.
 pub fn run_frame<DB: Database>(evm: &mut Evm<DB>) -> Result<FrameInitOrResult<EthFrame>, ContextError<DB::Error>> {
     let frame = evm.frame_stack.get();
     let interpreter = &mut frame.interpreter;
-    let table = &evm.instruction;
+    let instructions = evm.instruction.instruction_table();
+    let costs = evm.instruction.gas_table();
     *instance().is_plain_out_of_gas.get() = false;
 
-    let stop = match superblocks::program_of(interpreter, &evm.ctx) {
-        Some(program) => superblocks::run(&mut program.borrow_mut(), Frame { interpreter, table, context: &mut evm.ctx }),
-        None => {
-            let instructions = table.instruction_table();
-            let costs = table.gas_table();
-            loop {
-                if let Err(stop) = interpreter.step(instructions, costs, &mut evm.ctx) {
-                    break stop;
-                }
-            }
+    let stop = loop {
+        if let Err(stop) = interpreter.step(instructions, costs, &mut evm.ctx) {
+            break stop;
         }
     };
 

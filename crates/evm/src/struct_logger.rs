@@ -126,7 +126,7 @@ impl StructLogger {
         if self.kinds & MEMORY != 0 && size > 0 {
             let memory = interpreter.memory.slice(0..size);
             out.extend_from_slice(b",\"memory\":[");
-            put_list(out, memory.chunks(32), |out, word| put_word(out, word));
+            put_list(out, memory.chunks(32), put_word);
             out.push(b']');
         }
     }

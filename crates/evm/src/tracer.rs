@@ -336,10 +336,12 @@ impl Tracer {
 
         // Before Homestead, keep the code that a creation returns, which revm drops if the gas does not cover storing it.
         let returns_code = result == InstructionResult::Return && interpreter.input.bytecode_address().is_none();
-        if returns_code && follows_geth && !context.cfg.spec.is_enabled_in(SpecId::HOMESTEAD) {
-            if let Some(InterpreterAction::Return(returned)) = interpreter.bytecode.action() {
-                self.returned_code = Some(returned.output.clone());
-            }
+        if returns_code
+            && follows_geth
+            && !context.cfg.spec.is_enabled_in(SpecId::HOMESTEAD)
+            && let Some(InterpreterAction::Return(returned)) = interpreter.bytecode.action()
+        {
+            self.returned_code = Some(returned.output.clone());
         }
 
         // Keep the operands if geth's error may depend on them. That includes a RETURN from a creation, which can still
@@ -445,11 +447,12 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
         }
 
         // Skip a frame without code, in which revm runs a STOP and geth runs nothing.
-        if self.kinds & (OPCODES | PREIMAGES) != 0 && interpreter.bytecode.bytecode_len() > 0 {
-            if let Err(error) = self.record_instruction(interpreter, context) {
-                context.error = Err(ContextError::Db(error));
-                return interpreter.halt(InstructionResult::FatalExternalError);
-            }
+        if self.kinds & (OPCODES | PREIMAGES) != 0
+            && interpreter.bytecode.bytecode_len() > 0
+            && let Err(error) = self.record_instruction(interpreter, context)
+        {
+            context.error = Err(ContextError::Db(error));
+            return interpreter.halt(InstructionResult::FatalExternalError);
         }
 
         // Remember the state before the instruction, which is reported if the instruction ends its frame.

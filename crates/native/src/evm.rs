@@ -5,7 +5,7 @@
 //! state. They exchange short values through the *window*, a small buffer that the host owns. An instance *lends* longer
 //! values: the host may copy them while it handles the import.
 use crate::allocator::{UNLIMITED, replace_budget, unwind_on_failure};
-use drover_evm::native::{Host, Instance, WINDOW_BYTES};
+use drover_evm::native::{Host, Instance, OUT, WINDOW_BYTES};
 use napi::{
     Env, JsValue,
     bindgen_prelude::{External, Uint8ArraySlice, Unknown},
@@ -81,8 +81,8 @@ pub fn evm_budget(handle: &External<Handle>) -> f64 {
 }
 
 /// Calls an export with `input` and the numeric arguments `a`, `b` and `c`, and writes the length of its output to the start of
-/// the window. `imports` is the JavaScript function that handles all imports. After a panic, a failed allocation or an
-/// exception in `imports`, frees the instance and returns NaN; the output is then the reason.
+/// the window, followed by the output itself if it fits. `imports` is the JavaScript function that handles all imports. After a
+/// panic, a failed allocation or an exception in `imports`, frees the instance and returns NaN; `evm_read` then has the reason.
 #[napi]
 #[allow(clippy::too_many_arguments)]
 pub fn evm_enter(
@@ -115,7 +115,14 @@ pub fn evm_enter(
     IS_RUNNING.set(was_running);
 
     let (result, length) = match result {
-        Ok(result) => (result, instance.output().len()),
+        Ok(result) => {
+            let output = instance.output();
+            if output.len() <= WINDOW_BYTES - OUT {
+                // SAFETY: the output fits, and no other reference to the window exists.
+                unsafe { window.add(OUT).copy_from_nonoverlapping(output.as_ptr(), output.len()) };
+            }
+            (result, output.len())
+        }
         Err(payload) => {
             *slot = None;
             let reason = PANIC.take().or_else(|| payload.downcast().ok().map(|text| *text)).unwrap_or_default();
@@ -181,12 +188,14 @@ impl JavaScript<'_> {
         let scope = Scope(self.env, scope);
 
         // Lift the memory limit during the call, because JavaScript may call the addon's other functions, which must not
-        // fail because of this instance's limit.
+        // fail because of this instance's limit. Nor is a panic in one of them this instance's, so let it be printed.
         self.handle.lent.set(lent);
         let budget = replace_budget(UNLIMITED);
+        IS_RUNNING.set(false);
         let mut result = null_mut();
         // SAFETY: `env` and `imports` are valid during `evm_enter`.
         let status = unsafe { sys::napi_call_function(self.env, self.imports, self.imports, 0, null(), &mut result) };
+        IS_RUNNING.set(true);
         replace_budget(budget);
         self.handle.lent.set(&[]);
 

@@ -1,6 +1,6 @@
 //! A Node.js addon that runs the EVM and revm's precompiles natively, on libsecp256k1, blst, AWS-LC and mcl. It also provides
 //! keccak-256 and a few system calls. All threads can share the addon, because its only state is in EVM instances and in each
-//! thread's own reader of the store's accounts and slots (state.rs).
+//! thread's own cache of accounts and slots (state_cache.rs).
 #![feature(alloc_error_hook)]
 
 mod allocator;
@@ -8,15 +8,14 @@ pub mod crashes;
 mod crypto;
 pub mod evm;
 pub mod process;
-pub mod sockets;
-pub mod state;
+pub mod state_cache;
 
-use drover_evm::{INVALID_INPUT, is_invalid_input, json_call};
-use napi::bindgen_prelude::{Uint8ArraySlice, Uint32ArraySlice};
+use drover_evm::{INVALID_INPUT, is_invalid_input};
+use napi::bindgen_prelude::Uint8ArraySlice;
 use napi_derive::napi;
 use revm_precompile::{
     PrecompileSpecId, Precompiles,
-    primitives::{U256, hardfork::SpecId, hex::encode_to_slice},
+    primitives::{U256, hardfork::SpecId},
     u64_to_address,
     utilities::right_pad_with_offset,
 };
@@ -57,24 +56,6 @@ pub fn precompile(spec: u8, address: u32, gas: u32, input: &[u8], mut out: Uint8
 #[napi]
 pub fn keccak(data: &[u8], mut out: Uint8ArraySlice) {
     write(revm_precompile::primitives::keccak256(data).as_slice(), &mut out);
-}
-
-/// Finds the `eth_call` requests in a body, describes them in `out` (see `json_call::scan`) and returns their number. Returns 0
-/// if the body has any other request.
-#[napi]
-pub fn scan_calls(body: &[u8], mut out: Uint32ArraySlice) -> u32 {
-    // SAFETY: JavaScript does not run during the call, and never passes an `out` that overlaps `body`.
-    json_call::scan(body, unsafe { out.as_mut() }).unwrap_or(0) as u32
-}
-
-/// Writes `data` as a JSON string in hex, which takes twice its length and 4 bytes. Does nothing if `out` has another length.
-#[napi]
-pub fn write_hex_string(data: &[u8], mut out: Uint8ArraySlice) {
-    // SAFETY: JavaScript does not run during the call, and allocates `out` for this result alone.
-    let [b0, b1, b2, digits @ .., last] = (unsafe { out.as_mut() }) else { return };
-    if encode_to_slice(data, digits).is_ok() {
-        [*b0, *b1, *b2, *last] = *b"\"0x\"";
-    }
 }
 
 /// Copies `bytes` to the start of `out`, and returns their length. Returns 0 if `out` is too short.

@@ -45,12 +45,10 @@ export interface StateView {
    */
   blockHash(number: number, out: Uint8Array): Lookup
   /**
-   * Lets the EVM read accounts and slots directly from the store in native code, without calling this view.
-   * Returns the ID of this state there, or 0 if that is not possible; see `HostState.select`. A view that
-   * wraps another may delegate this method only if it neither changes nor records the values that the store
-   * has.
+   * Lets the EVM read this state from the thread's state cache; see `HostState.cachedAt`. A view that wraps
+   * another may delegate this method only if it neither changes nor records the values that the store has.
    */
-  select?(): number
+  cachedAt?(): number | undefined
 }
 
 /** Reads like a {@link StateView}, but takes the hashes of addresses and slots. */
@@ -68,7 +66,7 @@ export function withBlockHashes(view: StateView, hashes: ReadonlyMap<number, Uin
     account: (address, out) => view.account(address, out),
     slot: (address, slot, out) => view.slot(address, slot, out),
     code: (hash) => view.code(hash),
-    select: () => view.select?.() ?? 0,
+    cachedAt: () => view.cachedAt?.(),
     blockHash(number, out) {
       const hash = hashes.get(number)
       if (hash === undefined) return view.blockHash(number, out)

@@ -4,7 +4,6 @@
  */
 import assert from 'node:assert/strict'
 import { testBothBuilds } from '#test/support/evm-builds.ts'
-import { withSuperblocks } from '#test/support/superblocks.ts'
 import { createEvm } from '#ethereum/revm/evm.ts'
 import type { EvmOutcome } from '#ethereum/revm/evm-values.ts'
 import { bigintFrom, bigintTo, concatBytes, equalBytes, toHex } from '#base/lib/bytes.ts'
@@ -54,7 +53,7 @@ const SILENT_STEP_WATCHER = {
 const evm = createEvm()
 
 for (const fork of FORKS)
-  testFastPath(`random code has the same outcome with and without the fast loop in ${fork}`, () => {
+  testBothBuilds(`random code has the same outcome with and without the fast loop in ${fork}`, () => {
     const world = createWorld({}, fork)
     const prng = createPrng(fork)
     let returned = 0
@@ -68,7 +67,7 @@ for (const fork of FORKS)
     assert.ok(returned > PROGRAMS / 4, `${returned} programs returned`)
   })
 
-testFastPath('the fast loop computes arithmetic on words of every length as BigInt does', () => {
+testBothBuilds('the fast loop computes arithmetic on words of every length as BigInt does', () => {
   const signed = (word: bigint): bigint => BigInt.asIntN(256, word)
   const bits = (word: bigint): bigint => (word < 256n ? word : 256n)
   const operations: readonly (readonly [number, (a: bigint, b: bigint, c: bigint) => bigint | boolean])[] = [
@@ -108,7 +107,7 @@ testFastPath('the fast loop computes arithmetic on words of every length as BigI
   }
 })
 
-testFastPath('the fast loop reads the data of an inner call, also if it is empty', () => {
+testBothBuilds('the fast loop reads the data of an inner call, also if it is empty', () => {
   // The outer frame has 100 bytes of data, and calls itself with fewer.
   const inner = 'CALLDATASIZE 0 MSTORE 0 CALLDATALOAD 32 MSTORE 9 CALLDATALOAD 64 MSTORE 96 0 RETURN'
   const start = code(`CALLDATASIZE 100 .14 0x0100 JUMPI ${inner}`)
@@ -120,7 +119,7 @@ testFastPath('the fast loop reads the data of an inner call, also if it is empty
   }
 })
 
-testFastPath('the fast loop fails at the same point for lack of gas or stack, also around a jump', () => {
+testBothBuilds('the fast loop fails at the same point for lack of gas or stack, also around a jump', () => {
   const world = createWorld({})
   const noData = new Uint8Array()
   const sequences = ['5 ADD', '0 MLOAD', '1 MLOAD', 'POP POP', 'SWAP1 POP', '.91 POP'].concat(
@@ -141,24 +140,22 @@ testFastPath('the fast loop fails at the same point for lack of gas or stack, al
     }
 })
 
-testFastPath('the fast loop stops at stack limits, at the end of the code and before an invalid jump', () => {
-  const programs = [
-    ...['1', '0x1000000', 'PUSH0', 'DUP1'].map((word) => `1 ${`${word} `.repeat(1_024)}`),
-    ...Array.from({ length: 256 }, (_, opcode) => toHex(Uint8Array.of(opcode)).slice(2)).flatMap((opcode) =>
-      [0, 1, 2, 15, 16].map((depth) => `JUMPDEST ${'1 '.repeat(depth)} .${opcode}`),
-    ),
-    ...['0', '2', '0x100000000', '0x10000000000000000', '0xffffffff'].map(
-      (to) => `JUMPDEST 0x5b POP ${to} JUMP`,
-    ),
-  ]
-  const world = createWorld({})
-  for (const text of programs) runBothPaths(world, code(text), 40_000n)
-})
-
-/** Tests both builds without superblocks, which would take over the programs that run often. */
-function testFastPath(name: string, body: () => void): void {
-  testBothBuilds(name, () => withSuperblocks('never', body))
-}
+testBothBuilds(
+  'the fast loop stops at stack limits, at the end of the code and before an invalid jump',
+  () => {
+    const programs = [
+      ...['1', '0x1000000', 'PUSH0', 'DUP1'].map((word) => `1 ${`${word} `.repeat(1_024)}`),
+      ...Array.from({ length: 256 }, (_, opcode) => toHex(Uint8Array.of(opcode)).slice(2)).flatMap((opcode) =>
+        [0, 1, 2, 15, 16].map((depth) => `JUMPDEST ${'1 '.repeat(depth)} .${opcode}`),
+      ),
+      ...['0', '2', '0x100000000', '0x10000000000000000', '0xffffffff'].map(
+        (to) => `JUMPDEST 0x5b POP ${to} JUMP`,
+      ),
+    ]
+    const world = createWorld({})
+    for (const text of programs) runBothPaths(world, code(text), 40_000n)
+  },
+)
 
 /** Binds the EVM to a state with this program, and returns a call of it. */
 function deploy({ header, rules, view }: World, program: Uint8Array) {

@@ -16,12 +16,11 @@ export interface HostState {
   code(codeHash: Uint8Array): Uint8Array | undefined
   blockHash(number: number, out: Uint8Array): number
   /**
-   * Selects this state in the thread's *native reader*, the part of the native addon that reads the store
-   * without calling into JavaScript (store/native-reader.ts). Returns the state's id there, or 0 if the
-   * reader cannot be used. With an id, the EVM calls `account` and `slot` only for the keys that the reader
-   * declines, and for contracts whose code it lacks.
+   * Returns the block number under which the thread's state cache (store/state-cache.ts) has this state, or
+   * undefined if it cannot be read there. The number is valid until another state is read. With it, the
+   * native EVM calls `account` and `slot` only for keys that are not cached, and for contracts whose code it lacks.
    */
-  select?(): number
+  cachedAt?(): number | undefined
 }
 
 /** revm's SpecId, in its numbering. */

@@ -37,11 +37,8 @@ import { eventMaskOf, type RunWatcher } from './run-watcher.ts'
 
 /** The initial size of the buffer for inputs. It is enough for most, and the writer grows for larger ones. */
 const INPUT_BYTES = 1_024
-/**
- * The size limit of an instance's code cache, which holds analysed bytecode and its superblocks (translated
- * hot paths; see crates/evm/src/superblocks).
- */
-export const CODE_CACHE_BYTES = 64 * 1024 * 1024
+/** The size limit of an instance's code cache, which holds analysed bytecode. */
+const CODE_CACHE_BYTES = 64 * 1024 * 1024
 
 /**
  * An EVM instance. Any run may throw Fault wasm/trap after a trap, Fault wasm/failed if revm produced no

@@ -117,12 +117,12 @@ export function createHost(getInstance: () => EvmInstance): Host {
         }
         return nativeCode()?.precompile(spec, address, gas, input, bytes(out, capacity)) ?? 0
       },
-      // Tell the native build which state it may read directly from the store. 0 means none.
-      select() {
+      cachedAt() {
         try {
-          return host.state?.select?.() ?? 0
-        } catch {
-          return 0 // the run's first read throws the same error, and reports it
+          return host.state?.cachedAt?.()
+        } catch (by) {
+          host.error ??= { by }
+          return undefined
         }
       },
       tick() {

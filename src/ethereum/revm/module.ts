@@ -17,11 +17,8 @@ import { KeccakInstance } from './keccak-instance.ts'
  * unless it is a length.
  */
 export interface EvmExports {
-  /**
-   * Sets the size limit of the code cache. Only tests pass `superblocks`, to force the translation of hot
-   * code paths on or off.
-   */
-  code_cache(limitBytes: number, superblocks?: number): number
+  /** Sets the size limit of the code cache. */
+  code_cache(limitBytes: number): number
   set_env(length: number): number
   /**
    * Runs a call whose input has `length` bytes. `kinds` is the bit mask of the events to trace, and
@@ -80,11 +77,10 @@ export interface WasmImports {
   /** Receives a batch of trace events. Any result but 0 aborts the run. */
   record(events: number, length: number): number
   /**
-   * Tells the addon's store reader (`StateAddon`) which state the run reads, and returns that state's id, or
-   * 0 if the reader cannot be used. This is not a WebAssembly import: only the native build calls it,
+   * Returns the run's `HostState.cachedAt`. This is not a WebAssembly import: only the native build calls it,
    * whenever a run begins or continues.
    */
-  select?(): number
+  cachedAt?(): number | undefined
 }
 
 /** An instance of either build of the EVM. It throws after a trap, and must then be freed. */
@@ -219,27 +215,20 @@ export interface NativeCode {
   /** Creates an instance of the native build of the EVM. */
   newEvm?(imports: WasmImports): EvmInstance
   readonly state?: StateAddon
-  readonly json?: JsonAddon
 }
 
-/**
- * This thread's reader of the store, with which the native EVM reads state without calling into JavaScript.
- * `crates/native/src/state.rs` describes the functions.
- */
+/** The memory of this thread's state cache. `crates/native/src/state_cache.rs` describes the functions. */
 export interface StateAddon {
-  stateReset(slotsMax: number, mergedTo: number): void
-  stateAddLayer(keys: Uint8Array, values: Uint8Array, clearsStorage: boolean): boolean
-  stateDropLayers(mergedTo: number): void
-  stateSelect(id: number, number: number, hasPartialState: boolean, addresses: Float64Array): void
-  stateRead(id: number, isSlot: boolean, buffer: Uint8Array): boolean
-  stateRemember(id: number, isSlot: boolean, buffer: Uint8Array): void
-}
-
-/** The functions for calls that run from their JSON (json-call.ts). */
-export interface JsonAddon {
-  scanCalls(body: Uint8Array, out: Uint32Array): number
-  /** Writes `data` as a JSON string of hex. `out` must have `2 * data.length + 4` bytes. */
-  writeHexString(data: Uint8Array, out: Uint8Array): void
+  stateReset(slotsMax: number): void
+  stateExpire(fingerprints: Int32Array, lastBlock: number): void
+  stateGet(buffer: Uint8Array, isSlot: boolean, block: number): boolean
+  statePut(
+    buffer: Uint8Array,
+    isSlot: boolean,
+    firstBlock: number,
+    lastBlock: number,
+    fingerprint: number,
+  ): void
 }
 
 let native: NativeCode | undefined

@@ -42,11 +42,8 @@ const SECOND_KEY = 64
 const OUT = 96
 const RESULT_BYTES = 1_028
 
-/**
- * The index of the window's number that tells native code which state it may read directly from the store.
- * That number is the state's ID from `HostState.select`, or 0 for none.
- */
-const SELECTION = 7
+/** The index of the window's number that has the run's `HostState.cachedAt` plus 1, or 0 if there is none. */
+const CACHED_BLOCK = 7
 /**
  * A pointer just past the window. It stands for the bytes that the instance lends during an import, which
  * `view` copies.
@@ -94,7 +91,7 @@ export class NativeInstance implements EvmInstance {
 
     // The first argument of `#enter` and `#run` is the export's number in native.rs.
     this.exports = {
-      code_cache: (limitBytes, superblocks) => this.#enter(0, limitBytes, superblocks),
+      code_cache: (limitBytes) => this.#enter(0, limitBytes),
       set_env: () => this.#enter(1),
       call: (_, kinds, stepsBytesMax, id) => this.#run(2, kinds, stepsBytesMax, id),
       call_resume: (id) => this.#run(3, id),
@@ -127,7 +124,8 @@ export class NativeInstance implements EvmInstance {
   }
 
   outputView(): Uint8Array {
-    return this.#read(this.#numbers[0])
+    const length = this.#numbers[0]
+    return length <= RESULT_BYTES ? this.view(OUT, length) : this.#read(length)
   }
 
   provideCode(code: Uint8Array): void {
@@ -151,13 +149,12 @@ export class NativeInstance implements EvmInstance {
 
   /** Calls an export that may read state. */
   #run(index: number, a = 0, b = 0, c = 0): number {
-    this.#select()
+    this.#setCachedBlock()
     return this.#enter(index, a, b, c)
   }
 
-  /** Tells native code which state it may read directly from the store (see `SELECTION`). */
-  #select(): void {
-    this.#numbers[SELECTION] = this.#imports.select?.() ?? 0
+  #setCachedBlock(): void {
+    this.#numbers[CACHED_BLOCK] = (this.#imports.cachedAt?.() ?? -1) + 1
   }
 
   /** Calls an export with the pending input. @throws the panic's message after a trap */
@@ -167,17 +164,17 @@ export class NativeInstance implements EvmInstance {
     const result = this.#addon.evmEnter(this.#handle, this.#window, this.#answer, index, input, a, b, c)
     if (!Number.isNaN(result)) return result
 
-    this.panicText = fromUtf8(this.outputView())
+    this.panicText = fromUtf8(this.#read(this.#numbers[0]))
     throw new Error(this.panicText)
   }
 
   /**
-   * Runs an import, and then selects the run's state again. The import may have renewed that state's view of
-   * the store, or selected another state for native code to read.
+   * Runs an import, and then asks again whether the run may read the state cache. The import may have renewed
+   * the state's view of the store, or moved the cache to another chain.
    */
   readonly #answer = (): number | Uint8Array => {
     const result = this.#callImport()
-    this.#select()
+    this.#setCachedBlock()
     return result
   }
 

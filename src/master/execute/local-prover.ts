@@ -378,7 +378,7 @@ function withVerifiedCode(view: StateView, trie: TrieReader | undefined): StateV
     slot: (address, slot, out) => view.slot(address, slot, out),
     hasStorage: (address) => trie?.get(rootKey(storageOwner(keccak256(address)))) !== undefined,
     blockHash: (number, out) => view.blockHash(number, out),
-    select: () => view.select?.() ?? 0,
+    cachedAt: () => view.cachedAt?.(),
     code(hash) {
       const expected = hash.slice() // it may be a view of WebAssembly memory
       const code = view.code(hash)

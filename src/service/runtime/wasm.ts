@@ -4,13 +4,7 @@
  * only the speed differs (decisions 18 and 59 in docs/decisions).
  */
 import { readFileSync } from 'node:fs'
-import {
-  installWasm,
-  installNativeCode,
-  type JsonAddon,
-  type NativeCode,
-  type StateAddon,
-} from '#ethereum/revm/module.ts'
+import { installWasm, installNativeCode, type NativeCode, type StateAddon } from '#ethereum/revm/module.ts'
 import { type EvmAddon, NativeInstance } from '#ethereum/revm/native-instance.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { ECRECOVER } from '#ethereum/revm/recover.ts'
@@ -24,13 +18,7 @@ import { loadNative, warnOfFallback } from '#base/io/node/process/native-modules
 const CRATES = '../../../crates'
 
 /** Everything that the native addon provides. */
-type Addon = NativeCode &
-  EvmAddon &
-  StateAddon &
-  JsonAddon &
-  Allocator &
-  DescriptorTable &
-  DescriptorDuplicator
+type Addon = NativeCode & EvmAddon & StateAddon & Allocator & DescriptorTable & DescriptorDuplicator
 
 let loaded: Addon | undefined
 
@@ -52,7 +40,6 @@ export function loadAddon(): Addon | undefined {
   loaded ??= addon && {
     ...addon,
     state: addon,
-    json: addon,
     newEvm: (imports) => new NativeInstance(addon, imports),
   }
   return loaded

@@ -130,19 +130,10 @@ export class BaseLayers implements BaseReader {
     return { from, to: found.to ?? END_KEY, entries }
   }
 
-  /**
-   * Returns the synced state if it is complete and trusted, so that it alone can answer every call of
-   * `value`.
-   */
-  get completeCopy(): ReadTx | undefined {
-    const isComplete = this.syncMarker !== undefined && isEnd(this.syncMarker.next)
-
-    return isComplete && this.#repair.verdict === 'trusted' ? this.#copy : undefined
-  }
-
   /** Counts how often the keys that were fetched on demand have been dropped. A complete synced state needs none. */
   get drops(): number | undefined {
-    return this.completeCopy ? undefined : this.#openBase()?.drops()
+    const isComplete = this.syncMarker !== undefined && isEnd(this.syncMarker.next)
+    return isComplete && this.#repair.verdict === 'trusted' ? undefined : this.#openBase()?.drops()
   }
 
   release(): void {

@@ -16,7 +16,7 @@ import { HASH_BYTES } from './entries.ts'
 import { sharedBytes } from '#store/chunks/page.ts'
 
 /** The table of the index. */
-export const INDEX = 'hashes'
+const INDEX = 'hashes'
 /** The maximum number of packs that one index row covers. */
 const PACKS_MAX = 32
 const SEPARATOR_BYTES_MAX = 2 + 2 * HASH_BYTES

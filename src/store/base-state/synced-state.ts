@@ -32,7 +32,7 @@ import { indexPacks, type PackKeys, packNumber } from './pack-index.ts'
 import { findInPack, pack, unpack } from './packs.ts'
 
 /** The table of the packs, by number. */
-export const PACKS = 'storage'
+const PACKS = 'storage'
 const ABSENT = new Uint8Array(0)
 const packKey = new Uint8Array(4)
 

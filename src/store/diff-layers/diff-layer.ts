@@ -132,9 +132,9 @@ export class DiffLayer {
     return low
   }
 
-  /** Returns the list of keys and the list of values, as they are stored. */
-  lists(): [keys: Uint8Array, values: Uint8Array] {
-    return [this.#keys, this.#values.subarray(SIZES_BYTES)]
+  /** Returns the {@link hashOfKey} of change `i`. */
+  hash(i: number): number {
+    return hashOfKey(this.#keys, this.#keyAt[i] as number)
   }
 
   /** Returns the tagged key of change `i`. */
@@ -178,7 +178,7 @@ export class DiffLayer {
 
 /**
  * Hashes a tagged key from four bytes of its account hash and its own last four bytes. A collision only
- * costs a binary search.
+ * costs a binary search, or an entry of the state cache.
  */
 export function hashOfKey(bytes: Uint8Array, at: number): number {
   const end = at + taggedBytes(bytes, at)

@@ -72,6 +72,17 @@ export function valueAfterLayers(
   return undefined
 }
 
+/** Returns true if the layer of a block after `number` changes the key. */
+export function isChangedAfter(blocks: DiffLayers, tagged: Uint8Array, number: number): boolean {
+  const hash = hashOfKey(tagged, 0)
+  for (let b = blocks.length - 1; b >= 0; b--) {
+    const block = blocks[b] as DiffLayer
+    if (block.number <= number) break
+    if (block.find(tagged, hash) >= 0) return true
+  }
+  return false
+}
+
 /**
  * Returns the value before the key's oldest change in the layers, or undefined if no layer changed it. Only a
  * store that started without a state records previous values.

@@ -28,7 +28,7 @@ import {
   readLastCommit,
   withFile,
 } from './data-file.ts'
-import { Buffers, Instructions, type NativeTable, native } from './native.ts'
+import { Buffers, Instructions, type NativeTable } from './native.ts'
 import { createFloorCheck, diskLow, openReserve } from './reserve.ts'
 import { repairReason } from './set-aside.ts'
 import { type Context, Transaction, type Tables } from './transaction.ts'
@@ -474,17 +474,12 @@ function bindReader(root: RootDatabase, context: Context): ReadTx {
   root.resetReadTxn()
   const bound = root.useReadTransaction() as unknown as { readonly address: number; done(): void }
   const tx = new Transaction(context, bound.address)
-  const { readRowAddress } = native
 
   return {
     get: (table, key) => tx.get(table, key),
     seek: (table, key) => tx.seek(table, key),
     seekBefore: (table, key) => tx.seekBefore(table, key),
     next: (table) => tx.next(table),
-    addressOf:
-      readRowAddress === undefined
-        ? undefined
-        : (table) => [readRowAddress, bound.address, context.tables[table].db.dbi],
     release() {
       tx.end()
       bound.done()

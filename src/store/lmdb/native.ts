@@ -29,8 +29,6 @@ export interface Native {
   getBufferAddress(bytes: Uint8Array): number
   readonly Cursor: new (db: object, transaction: number) => Cursor
   readonly globalBuffer: Uint8Array
-  /** The address of the C function that reads a row. Only our build has it (vendor/lmdb/row-reader.h). */
-  readonly readRowAddress?: number
 }
 
 /** lmdb's table object, with fields that its type declarations omit. */

@@ -75,9 +75,6 @@ pub struct Chain {
     /// True if the current execution has created a frame. A direct call to a precompile creates none, so the frame
     /// stack still holds a frame from an earlier execution.
     pub has_frame: bool,
-    /// True if the EVM executes a block's transactions, and not calls. A master may prove the block with the results, so they
-    /// never come from the translated form of the bytecode (superblocks/).
-    pub is_block_session: bool,
     /// What the guard of portable calls has recorded.
     pub usage: Usage,
     /// The access list and transient storage of the last execution, which a system call on Polygon may inherit.
@@ -266,10 +263,10 @@ impl<DB: Database> Handler for ChainHandler<DB> {
             hide_empty_authorities(&mut evm.ctx)?;
 
             // If the gas runs out during the authorizations, give the tracer the remaining gas that geth would report.
-            if evm.inspector.has_frames() {
-                if let Some(left) = gas_at_unpaid_authorization(&mut evm.ctx, *gas)? {
-                    evm.inspector.set_unstarted_gas(left.remaining(), left.reservoir());
-                }
+            if evm.inspector.has_frames()
+                && let Some(left) = gas_at_unpaid_authorization(&mut evm.ctx, *gas)?
+            {
+                evm.inspector.set_unstarted_gas(left.remaining(), left.reservoir());
             }
         }
 

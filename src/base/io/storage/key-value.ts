@@ -72,16 +72,8 @@ export interface ReadTx {
    * undefined.
    */
   next(table: Table): Row | undefined
-  /**
-   * Returns the native pointers with which Rust code reads a table directly. They are valid until `release`.
-   * Present only if native code can read the tables.
-   */
-  readonly addressOf?: ((table: Table) => TableAddress) | undefined
   release(): void
 }
-
-/** What native code needs to read one table in one transaction (crates/native/src/state.rs). */
-export type TableAddress = readonly [readRow: number, transaction: number, table: number]
 
 export interface Row {
   readonly key: Uint8Array
@@ -92,7 +84,7 @@ export interface Row {
  * A write transaction. Its reads see its own writes. `seek` and `next` must not be interleaved with writes to
  * the same table.
  */
-export interface WriteTx extends Omit<ReadTx, 'release' | 'addressOf'> {
+export interface WriteTx extends Omit<ReadTx, 'release'> {
   put(table: Table, key: Uint8Array, value: Uint8Array): void
   /**
    * Writes the row unless the key exists, and returns whether it did. Takes one search instead of two, for

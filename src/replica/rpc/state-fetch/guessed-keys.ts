@@ -144,7 +144,7 @@ export class GuessedKeys {
         return code
       },
       blockHash: (at, out) => state.blockHash(at, out),
-      select: () => state.select?.() ?? 0,
+      cachedAt: () => state.cachedAt?.(),
     }
   }
 

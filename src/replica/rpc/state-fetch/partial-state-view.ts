@@ -52,8 +52,7 @@ export class PartialStateView implements StateView {
     return this.#view.blockHash(number, out)
   }
 
-  /** Returns the ID under which the EVM can read the store directly in native code, or 0 if it cannot. */
-  select(): number {
-    return this.#view.select?.() ?? 0
+  cachedAt(): number | undefined {
+    return this.#view.cachedAt?.()
   }
 }

@@ -260,7 +260,7 @@ function stateAt(underlying: Underlying, number: number): StateView {
     slot: (address, slot, out) => view().slot(address, slot, out),
     code: (hash) => view().code(hash),
     blockHash: (at, out) => view().blockHash(at, out),
-    select: () => view().select?.() ?? 0,
+    cachedAt: () => view().cachedAt?.(),
   }
 }
 

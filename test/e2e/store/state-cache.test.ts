@@ -1,7 +1,4 @@
-/**
- * Tests the two readers of state against one model: the flat state in TypeScript, and the native reader with its cache.
- * The latter needs LMDB.
- */
+/** Tests the state cache against a model of the store, and on LMDB with damaged and cold pages. */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { mkdtempDisposableSync, mkdtempSync, readFileSync, rmSync, writeSync } from 'node:fs'
@@ -10,7 +7,6 @@ import { join } from 'node:path'
 import { after as afterAll, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import * as fc from 'fast-check'
-import type { KeyValue } from '#base/io/storage/key-value.ts'
 import { Trials, WOULD_BLOCK } from '#base/io/storage/page-cache.ts'
 import { bigintFrom, bigintTo } from '#base/lib/bytes.ts'
 import { faultCode } from '#base/lib/fault.ts'
@@ -19,12 +15,10 @@ import { valuesBefore } from '#ethereum/chain/delta/values-before.ts'
 import { Lookup, type StateView } from '#ethereum/chain/state-view.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { openBaseStore } from '#store/base-state/base.ts'
-import { compareEntries, type Entry } from '#store/base-state/entries.ts'
 import { dataFile, withFile } from '#store/lmdb/data-file.ts'
 import { type LmdbKeyValue, type LmdbOptions, openLmdb } from '#store/lmdb/key-value.ts'
-import { CACHED_SLOTS_MAX } from '#store/native-reader.ts'
+import { CACHED_SLOTS_MAX, stateCache } from '#store/state-cache.ts'
 import { openStore } from '#store/open-store.ts'
-import { encodeSlot } from '#store/rows/rows.ts'
 import { type Store, withView } from '#store/store.ts'
 import type { StoreView } from '#store/store-view.ts'
 import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
@@ -47,13 +41,7 @@ import { NEEDS_ADDON } from '#test/support/evm-builds.ts'
 
 const BASES = ['the full state', 'a synced state', 'a restored snapshot'] as const
 type Base = (typeof BASES)[number]
-const READERS = {
-  'the flat state': { isNative: false, cachedSlotsMax: 0 },
-  'the native reader': { isNative: true, cachedSlotsMax: CACHED_SLOTS_MAX },
-  'the native reader with a small cache': { isNative: true, cachedSlotsMax: 64 },
-  'the native reader without a cache': { isNative: true, cachedSlotsMax: 0 },
-}
-type Reader = (typeof READERS)[keyof typeof READERS]
+const CACHES = { 'the cache': CACHED_SLOTS_MAX, 'a small cache': 16, 'no cache': 0 }
 
 /** Few keys, so that blocks often change the ones that are cached. */
 const ACCOUNTS = 6
@@ -93,45 +81,66 @@ const round = fc.record({
 })
 
 for (const base of BASES)
-  for (const [name, reader] of Object.entries(READERS))
+  for (const [name, cachedSlotsMax] of Object.entries(CACHES))
     test(
       `with ${base}, ${name} follows reorgs, merges, cleared storage and repairs`,
       NEEDS_ADDON,
       async () => {
-        const property = fc.property(fc.array(round, { minLength: 20, maxLength: 40 }), async (rounds) => {
-          await using subject = new Subject(base, reader)
+        const property = fc.property(fc.array(round, { minLength: 20, maxLength: 40 }), (rounds) => {
+          using subject = new Subject(base, cachedSlotsMax)
           for (const { step: next, opens, reads } of rounds) {
             subject.run(next)
             if (opens) subject.openView()
             for (const read of reads) subject.compare(read)
           }
         })
-        await fc.assert(property, { numRuns: reader.cachedSlotsMax > 0 ? 30 : 10 })
+        await fc.assert(property, { numRuns: cachedSlotsMax > 0 ? 30 : 5 })
       },
     )
 
-/** A store on LMDB, and the state that it must have after each block. */
+test('a new block expires only the keys that it changes, and only from that block on', NEEDS_ADDON, () => {
+  using subject = new Subject('the full state', CACHED_SLOTS_MAX)
+  const apply = (slot: number, value: number): void => {
+    subject.run({ kind: 'apply', edits: [{ who: 0, balance: 1, slots: [[slot, value]] }] })
+    subject.openView()
+  }
+
+  apply(0, 5)
+  subject.compare({ view: 0, depth: 0 })
+  assert.deepEqual(subject.uncached(0), [])
+
+  apply(1, 6)
+  apply(2, 7)
+  assert.deepEqual(subject.uncached(0), ['slot 1 of 0', 'slot 2 of 0'])
+  assert.deepEqual(subject.uncached(2), [])
+
+  // What is read below the head stays valid at the head, unless a later block has changed it.
+  subject.compare({ view: 0, depth: 1 })
+  assert.deepEqual(subject.uncached(0), ['slot 2 of 0'])
+})
+
+/** A store, and the state that it must have after each block. */
 class Subject {
   readonly #base: Base
-  readonly #isNative: boolean
+  readonly #hasCache: boolean
   readonly #chain = worldBuilder()
   readonly #first = { number: FIRST, hash: this.#chain.genesis.header.hash }
-  readonly #kv = open()
-  readonly #copy = open()
+  readonly #kv = memoryKeyValue()
+  readonly #copy = memoryKeyValue()
   readonly #store: Store
-  /** It has the values before each block, which a store with a partial state needs. */
-  readonly #complete = openStore(memoryKeyValue(), { compress: stored })
+  /** It has the values before each block, which a partial state needs. With a cache, it would empty the subject's. */
+  readonly #complete = openStore(memoryKeyValue(), { compress: stored, cachedSlotsMax: 0 })
   readonly #blocks: { readonly frame: Frame; readonly world: World }[] = []
   /** Newest first. */
   #views: { readonly storeView: StoreView; readonly worlds: readonly World[] }[] = []
   #built = 0
 
-  constructor(base: Base, { isNative, cachedSlotsMax }: Reader) {
+  constructor(base: Base, cachedSlotsMax: number) {
     const { identity, genesis } = this.#chain
     const [right, wrong] = [genesisWorld, WRONG_WORLD].map((world) => chunksOf([entriesOf(world)], 5))
     this.#base = base
-    this.#isNative = isNative
-    this.#store = openStore(isNative ? this.#kv : withoutAddresses(this.#kv), {
+    this.#hasCache = cachedSlotsMax > 0
+    this.#store = openStore(this.#kv, {
       compress: stored,
       policy: EAGER_MERGES,
       cachedSlotsMax,
@@ -182,12 +191,24 @@ class Subject {
     assert.deepEqual(readAll(state), expectedOf(worlds[number - FIRST] as World), `block ${number}`)
 
     const isNewest = storeView.sequence === withView(this.#store, ({ sequence }) => sequence)
-    if (isNewest) assert.equal(state.select?.() !== 0, this.#isNative)
+    if (isNewest) assert.equal(state.cachedAt?.(), this.#hasCache ? number : undefined)
   }
 
-  async [Symbol.asyncDispose](): Promise<void> {
+  /** Lists the keys that the cache lacks at this depth below the newest view's head. */
+  uncached(depth: number): string[] {
+    const { storeView } = this.#views[0] ?? assert.fail()
+    const number = storeView.stateAt(storeView.heads.head.number - depth).cachedAt?.() ?? assert.fail()
+
+    return ADDRESSES.slice(0, ACCOUNTS).flatMap((address, who) => [
+      ...(stateCache.get(number, address) ? [] : [`account ${who}`]),
+      ...SLOTS.slice(0, SLOTS_EACH).flatMap((slot, i) =>
+        stateCache.get(number, address, slot) ? [] : [`slot ${i} of ${who}`],
+      ),
+    ])
+  }
+
+  [Symbol.dispose](): void {
     this.#closeViews()
-    await Promise.all([this.#kv.close(), this.#copy.close()])
   }
 
   #apply(changes: readonly Edit[], replaced?: Frame): void {
@@ -242,88 +263,48 @@ class Subject {
   }
 }
 
-test(
-  'the native reader finds each key of a synced state with many packs, and no other',
-  NEEDS_ADDON,
-  async () => {
-    const contracts = 40
-    const slots = 400
-    const valueOf = (i: number, j: number): bigint =>
-      j % 2 === 0 && j < 10 * i ? BigInt(j + 1) << BigInt(j % 200) : 0n
-    const keys = Array.from(
-      { length: contracts * slots },
-      (_, n) => [Math.floor(n / slots), n % slots] as const,
-    )
-    const entries: Entry[] = keys
-      .filter(([i, j]) => valueOf(i, j) > 0n)
-      .map(([i, j]) => ({
-        account: keccak256(makeAddress(i)),
-        slot: keccak256(word(j)),
-        value: encodeSlot(word(valueOf(i, j))),
-      }))
-
-    const kv = open()
-    const copy = open()
-    const { identity, genesis } = createChainBuilder()
-    const counted = countingReads(copy)
-    const store = openStore(kv, { compress: stored, copy: counted })
-    store.initialise(identity, { header: genesis.header, hashesBelow: new Uint8Array(0) })
-    fillSyncedState(copy, { number: 0, hash: genesis.header.hash }, entries.sort(compareEntries))
-
-    withView(store, (view) => {
-      const state = view.stateAt(0)
-      for (const [i, j] of keys) assert.equal(readSlot(state, makeAddress(i), word(j)), valueOf(i, j))
-    })
-    assert.equal(counted.seeks, 0)
-    await Promise.all([kv.close(), copy.close()])
-  },
-)
-
 for (const where of ['the tables', 'the synced state'] as const)
-  test(
-    `damage that the native reader meets in ${where} is reported, and is never a value`,
-    NEEDS_ADDON,
-    async () => {
-      const value = new Uint8Array(32).fill(0xab)
-      const address = makeAddress(1)
-      const faults: unknown[] = []
-      const paths = [newPath(), newPath()] as const
-      const [kv, copy] = paths.map((path) =>
-        open({ path, onDamage: (fault) => faults.push(fault.code) }),
-      ) as [LmdbKeyValue, LmdbKeyValue]
+  test(`damage in ${where} is reported, and is never cached`, NEEDS_ADDON, async () => {
+    const value = new Uint8Array(32).fill(0xab)
+    const address = makeAddress(1)
+    const faults: unknown[] = []
+    const paths = [newPath(), newPath()] as const
+    const [kv, copy] = paths.map((path) => open({ path, onDamage: (fault) => faults.push(fault.code) })) as [
+      LmdbKeyValue,
+      LmdbKeyValue,
+    ]
 
-      const store = openStore(kv, { compress: stored, copy })
-      const account = { address, after: { nonce: 1n, balance: 1n, codeHash: keccak256(new Uint8Array(0)) } }
-      const { identity, genesis } = createChainBuilder({
-        accounts: [account],
-        slots: [{ address, key: word(0), value }],
-      })
-      const isSynced = where === 'the synced state'
-      store.initialise(
-        identity,
-        isSynced ? { header: genesis.header, hashesBelow: new Uint8Array(0) } : genesis,
-      )
-      const entry = { account: keccak256(address), slot: keccak256(word(0)), value }
-      if (isSynced) fillSyncedState(copy, { number: 0, hash: genesis.header.hash }, [entry])
+    const store = openStore(kv, { compress: stored, copy })
+    const account = { address, after: { nonce: 1n, balance: 1n, codeHash: keccak256(new Uint8Array(0)) } }
+    const { identity, genesis } = createChainBuilder({
+      accounts: [account],
+      slots: [{ address, key: word(0), value }],
+    })
+    const isSynced = where === 'the synced state'
+    store.initialise(
+      identity,
+      isSynced ? { header: genesis.header, hashesBelow: new Uint8Array(0) } : genesis,
+    )
+    const entry = { account: keccak256(address), slot: keccak256(word(0)), value }
+    if (isSynced) fillSyncedState(copy, { number: 0, hash: genesis.header.hash }, [entry])
 
-      const file = dataFile(paths[isSynced ? 1 : 0])
-      const at = withFile(file, 'r', (fd) => readStart(fd).lastIndexOf(value))
-      const write = (byte: number) =>
-        withFile(file, 'r+', (fd) => writeSync(fd, Uint8Array.of(byte), 0, 1, at + 9))
-      const read = () => withView(store, (view) => readSlot(view.stateAt(0), address, word(0)))
+    const file = dataFile(paths[isSynced ? 1 : 0])
+    const at = withFile(file, 'r', (fd) => readStart(fd).lastIndexOf(value))
+    const write = (byte: number) =>
+      withFile(file, 'r+', (fd) => writeSync(fd, Uint8Array.of(byte), 0, 1, at + 9))
+    const read = () => withView(store, (view) => readSlot(view.stateAt(0), address, word(0)))
 
-      write(0xcd)
-      for (let i = 0; i < 2; i++) assert.throws(read, (error) => faultCode(error) === 'store/damaged')
-      assert.deepEqual(faults, ['store/damaged', 'store/damaged'])
+    write(0xcd)
+    for (let i = 0; i < 2; i++) assert.throws(read, (error) => faultCode(error) === 'store/damaged')
+    assert.deepEqual(faults, ['store/damaged', 'store/damaged'])
 
-      // The page is intact again, so a wrong value could only come from the cache.
-      write(0xab)
-      assert.equal(read(), bigintFrom(value))
-      await Promise.all([kv.close(), copy.close()])
-    },
-  )
+    // The page is intact again, so a wrong value could only come from the cache.
+    write(0xab)
+    assert.equal(read(), bigintFrom(value))
+    await Promise.all([kv.close(), copy.close()])
+  })
 
-test('the native reader does not block on a cold page, and caches no guess', NEEDS_ADDON, async () => {
+test('a trial does not block on a cold page, and caches no guess', NEEDS_ADDON, async () => {
   // Unlike /tmp, this is on a disk.
   using dir = mkdtempDisposableSync('/var/tmp/drover-readers-')
   const options = { path: dir.path, mode: 'writer', durable: true, access: 'random' } as const
@@ -343,7 +324,7 @@ test('the native reader does not block on a cold page, and caches no guess', NEE
   const kv = openLmdb(options)
   const view = openStore(kv, { compress: stored, cachedSlotsMax: CACHED_SLOTS_MAX }).view()
   const state = view.stateAt(0)
-  assert.notEqual(state.select?.(), 0)
+  assert.equal(state.cachedAt?.(), 0)
 
   let guesses = 0
   for (const { key, value } of slots.slice(0, 100)) {
@@ -386,23 +367,6 @@ function open(more: Partial<LmdbOptions> = {}): LmdbKeyValue {
 /** The file is as long as its map, but the rows are at its start. */
 function readStart(file: number): Buffer {
   return readFileSync(file).subarray(0, 2 ** 22)
-}
-
-/** Hides the tables from native code. */
-function withoutAddresses(kv: KeyValue): KeyValue {
-  return { ...kv, read: () => ({ ...kv.read(), addressOf: undefined }) }
-}
-
-/** Counts the seeks that TypeScript makes. */
-function countingReads(kv: KeyValue) {
-  const counted = {
-    seeks: 0,
-    read() {
-      const tx = kv.read()
-      return { ...tx, seek: (...given: Parameters<typeof tx.seek>) => (counted.seeks++, tx.seek(...given)) }
-    },
-  }
-  return counted
 }
 
 function word(value: number | bigint): Uint8Array {
