@@ -48,14 +48,16 @@ export function createBoundedChecker({ world, network, cluster }: CheckerDeps): 
   function findLeak(): string | undefined {
     const masters = cluster.masters.length
     const replicas = cluster.replicas.length
-    const gateways = cluster.gateways.length
+    // A gateway's main thread and each of its workers have links to all members.
+    const threads = 1 + cluster.gatewayWorkers
+    const gateways = cluster.gateways.length * threads
     // After a lost packet, two gateways may have dialled each other in search of the coordinator.
-    const peers = (network.topology.loss > 0 ? 2 : 1) * (gateways - 1)
+    const peers = (network.topology.loss > 0 ? 2 : 1) * (cluster.gateways.length - 1)
     const expected = new Map<string, number>([
       ['feed', masters + replicas + 1 + cluster.masters.filter(({ local }) => local).length],
       ...cluster.gateways.map(({ name }): [string, number] => [
         name,
-        replicas * cluster.streams + masters + peers + cluster.control.members.length,
+        threads * (replicas * cluster.streams + masters) + peers + cluster.control.members.length,
       ]),
       // Two to the node, the feed and the gateways. An attached cluster adds the
       // replicas, and a local store reads the feed.

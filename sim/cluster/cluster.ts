@@ -27,11 +27,16 @@ import { replicaProgram } from './replica.ts'
 import { createCorruption, type Corruption } from './faulty-replica.ts'
 import type { Dishonesty } from '#sim/fault/dishonest-master.ts'
 import type { FollowPolicy } from '#gateway/head/machine/follow-node.ts'
+import type { SimThread } from '#sim/world/thread.ts'
 import type { MemberHealth } from './health.ts'
 
 export interface Cluster {
   readonly feed: SimProcess
   readonly gateways: readonly SimProcess[]
+  /** The number of workers of each gateway. */
+  readonly gatewayWorkers: number
+  /** The threads of each gateway's latest incarnation. */
+  readonly gatewayThreads: readonly (readonly SimThread[] | undefined)[]
   /** A model of the control store. Several gateways use it, unless `control` has members. */
   readonly store: SimStore
   readonly control: ControlStore
@@ -54,7 +59,7 @@ export interface Cluster {
   readonly isAttached: boolean
   readonly dishonesty: Dishonesty | undefined
   /**
-   * Returns the running instance of the gateway at `index` (by default the first), or undefined if it is
+   * Returns the first worker of the gateway at `index` (by default the first), or undefined if it is
    * down.
    */
   runningGateway(index?: number): Gateway | undefined
@@ -88,6 +93,7 @@ export interface ClusterOptions {
   /** Which masters of an attached cluster keep a local store. */
   readonly localStores: readonly boolean[]
   readonly gateways: number
+  readonly gatewayWorkers: number
   readonly masters: number
   readonly replicas: number
   readonly heartbeatMs: number
@@ -142,6 +148,7 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
   const gatewayName = (i: number): string => (i === 0 ? 'gateway' : `gateway-${i}`)
   const replicas = createReplicas(options, { ...deps, masters, health })
   const running: Gateway[] = []
+  const gatewayThreads: (readonly SimThread[])[] = []
   const store = new SimStore(world)
   const { isProduction } = options
   const control = createControlStore(isProduction ? options.gateways : 0, world, network)
@@ -155,14 +162,17 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
         gatewayProgram({
           replicas: replicas.map(({ process }) => process.name),
           masters: masters.map(({ process }) => process.name),
+          workers: options.gatewayWorkers,
+          world,
           network,
           requestTimeMaxMs: options.requestTimeMaxMs,
           isProduction,
           followNode: options.followNode,
           datadir: options.losesPower ? datadirOf(gatewayName(i), `gateway folder ${i}`) : undefined,
           store: isProduction ? control : sharedStore,
-          onStart: (started) => {
+          onStart: (started, threads) => {
             running[i] = started
+            gatewayThreads[i] = threads
           },
         }),
       ),
@@ -179,6 +189,8 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
   return {
     feed,
     gateways,
+    gatewayWorkers: options.gatewayWorkers,
+    gatewayThreads,
     store,
     control,
     isProduction,

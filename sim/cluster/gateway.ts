@@ -1,7 +1,11 @@
-/** Runs the production gateway behind a simulated HTTP server. */
+/** Runs the production gateway behind a simulated HTTP server, which hands each request to any of its workers. */
 import { createDirectory } from '#cluster/link/directory.ts'
 import { openScope } from '#base/lib/scope.ts'
-import { type Gateway, startGateway } from '#gateway/gateway.ts'
+import type { GatewayMainDeps, GatewaySettings } from '#gateway/deps.ts'
+import { type Gateway, startGatewayWorker } from '#gateway/gateway.ts'
+import { connectWorker, startGatewayMain } from '#gateway/main.ts'
+import { createInbox, type SimThread, startThread } from '#sim/world/thread.ts'
+import type { World } from '#sim/world/world.ts'
 import type { GroupStore } from '#gateway/group/store.ts'
 import { createHttpServer } from '#sim/net/http.ts'
 import type { Network } from '#sim/net/network.ts'
@@ -19,6 +23,8 @@ import type { SimDisk } from '#sim/storage/disk.ts'
 export interface GatewayDeps {
   readonly replicas: readonly string[]
   readonly masters: readonly string[]
+  readonly workers: number
+  readonly world: World
   readonly network: Network
   /** The control store, or undefined for a standalone gateway. */
   readonly store: { client(incarnation: Incarnation): GroupStore } | undefined
@@ -27,7 +33,8 @@ export interface GatewayDeps {
   readonly requestTimeMaxMs: number
   readonly followNode: FollowPolicy
   readonly datadir: SimDisk | undefined
-  readonly onStart: (gateway: Gateway) => void
+  /** Called with the first worker, and with all threads. */
+  readonly onStart: (gateway: Gateway, threads: readonly SimThread[]) => void
 }
 
 /** Small enough that the simulated users reach these limits. */
@@ -53,68 +60,91 @@ export const PRODUCTION_LIMITS = {
 }
 const PRODUCTION_GROUP_SETTINGS = { ...GROUP_SETTINGS, leaseDurationMs: 1_000 }
 
-export function gatewayProgram({
-  replicas,
-  masters,
-  network,
-  store,
-  requestTimeMaxMs,
-  isProduction,
-  followNode,
-  datadir,
-  onStart,
-}: GatewayDeps): Program {
+export function gatewayProgram(deps: GatewayDeps): Program {
+  const { world, network, store, isProduction, datadir } = deps
+
   return async (incarnation) => {
     const scope = openScope('gateway')
-    const { clock, random, log } = incarnation
-    const disk = datadir?.open(incarnation)
+    const settings = settingsOf(incarnation.name, deps)
+    const mainThread = startThread(incarnation, 'the main thread', world)
+    const { clock, random, log } = mainThread
+
+    const disk = datadir?.open(mainThread)
     const durableHead = disk && (await DurableHead.open({ disk, clock, log, scope }))
     const hardState = disk && store && (await openHardState('store', { disk, random, log }))
-    const gateway = startGateway(
-      {
-        ...GATEWAY_DEFAULTS,
-        id: incarnation.name,
-        secret: SECRET,
-        followNode,
-        bodyBytesMax: BODY_BYTES_MAX,
-        requestTimeMaxMs,
-        requestsInFlightMax: IN_FLIGHT_MAX,
-        requestsQueuedMax: QUEUED_MAX,
-        cacheBytes: CACHE_BYTES,
-        // Users send only transactions that a block already has.
-        idempotentSends: true,
-        callerRequestsMax: CALLER_REQUESTS_MAX,
-        ...(isProduction && PRODUCTION_LIMITS),
+    const sharing = store && {
+      settings: {
+        ...(isProduction ? PRODUCTION_GROUP_SETTINGS : GROUP_SETTINGS),
+        listen: `${incarnation.name}:8660`,
       },
-      {
-        sharing: store && {
-          settings: {
-            ...(isProduction ? PRODUCTION_GROUP_SETTINGS : GROUP_SETTINGS),
-            listen: `${incarnation.name}:8660`,
-          },
-          control: store.client(incarnation),
-          hardState,
-        },
-        durableHead,
-        transport: createTransport(incarnation, network),
-        directory: createDirectory({
-          replica: replicas.map(linkAddress),
-          master: masters.map(masterLinkAddress),
-        }),
-        clock,
-        random,
-        log,
-        meter: noopMeter,
-      },
-      scope,
-    )
-    onStart(gateway)
+      control: store.client(mainThread),
+      hardState,
+    }
+    const main = startGatewayMain(settings, { ...ioOf(mainThread, deps), sharing, durableHead }, scope)
+
+    const toMain = createInbox(mainThread)
+    const workers = Array.from({ length: deps.workers }, (_, i) => {
+      const thread = startThread(incarnation, `worker ${i + 1}`, world)
+      const inbox = createInbox(thread)
+      const port = connectWorker(main, { toMain, toWorker: inbox })
+      return {
+        thread,
+        inbox,
+        gateway: startGatewayWorker(settings, { ...ioOf(thread, deps), main: port }, scope),
+      }
+    })
+    const spread = incarnation.random.child('requests')
+    deps.onStart((workers[0] as (typeof workers)[number]).gateway, [
+      mainThread,
+      ...workers.map(({ thread }) => thread),
+    ])
+
     const listener = await createHttpServer(incarnation, network).listen(
       { host: incarnation.name, port: GATEWAY_PORT, bodyBytesMax: BODY_BYTES_MAX },
-      gateway.handle,
+      (request) => {
+        const { inbox, gateway } = spread.pick(workers)
+        return new Promise((resolve) => inbox(() => resolve(Promise.try(gateway.handle, request))))
+      },
     )
     scope.defer(() => listener.close({ graceMs: 0 }))
     await Promise.race([aborted(incarnation.signal), scope.failed])
     await scope.close()
+  }
+}
+
+function settingsOf(
+  id: string,
+  { followNode, requestTimeMaxMs, isProduction }: GatewayDeps,
+): GatewaySettings {
+  return {
+    ...GATEWAY_DEFAULTS,
+    id,
+    secret: SECRET,
+    followNode,
+    bodyBytesMax: BODY_BYTES_MAX,
+    requestTimeMaxMs,
+    requestsInFlightMax: IN_FLIGHT_MAX,
+    requestsQueuedMax: QUEUED_MAX,
+    cacheBytes: CACHE_BYTES,
+    // Users send only transactions that a block already has.
+    idempotentSends: true,
+    callerRequestsMax: CALLER_REQUESTS_MAX,
+    ...(isProduction && PRODUCTION_LIMITS),
+  }
+}
+
+/** Returns the I/O of one thread of a gateway. */
+function ioOf(thread: SimThread, { replicas, masters, network }: GatewayDeps): GatewayMainDeps {
+  const { clock, random, log } = thread
+  return {
+    transport: createTransport(thread, network),
+    directory: createDirectory({
+      replica: replicas.map(linkAddress),
+      master: masters.map(masterLinkAddress),
+    }),
+    clock,
+    random,
+    log,
+    meter: noopMeter,
   }
 }

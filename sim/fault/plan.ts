@@ -124,6 +124,10 @@ function processFaults({ world, network, cluster }: Deps, isOver: () => boolean)
       process.pause()
       later(random, 1_500, () => process.resume())
     },
+    threadStall(random) {
+      const threads = cluster.gatewayThreads.flatMap((ofGateway) => ofGateway ?? [])
+      if (threads.length > 0) random.pick(threads).stall(random.between(20, 1_500))
+    },
     sleep(random) {
       const { process, settings } = random.pick(cluster.masters)
       const suspend = (): void => {

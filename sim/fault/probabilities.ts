@@ -10,7 +10,7 @@ export const FAULTS = [
   'failingDisk', 'fullStore', 'clockRate', 'clockJump', 'clientRestart', 'clientSlow', 'clientSilent', 'reorg', 'split',
   'gatewayRestart', 'replicaLags', 'killInSwitch', 'sleep', 'wrongReplica', 'stall', 'storeUnreachable',
   'replicaOutage', 'throttle', 'masterOutage', 'localStoreFails', 'clientLosesWitnesses', 'sourcesWithheld', 'clientLies',
-  'pipelineStall', 'gap',
+  'pipelineStall', 'gap', 'threadStall',
 ] as const // biome-ignore format: one table
 export type FaultName = (typeof FAULTS)[number]
 
@@ -86,6 +86,7 @@ const MAX_PROBABILITIES: Probabilities = {
   clientLies: 0.12,
   pipelineStall: 0.03,
   gap: 0.3,
+  threadStall: 0.08,
 }
 
 const SCENARIO_FAULTS: Readonly<Record<Exclude<ScenarioName, 'mixed' | 'gateways'>, readonly FaultName[]>> = {
@@ -98,7 +99,7 @@ const SCENARIO_FAULTS: Readonly<Record<Exclude<ScenarioName, 'mixed' | 'gateways
   network: ['breakConnection', 'partition', 'isolate', 'slowNetwork', 'pause', 'reorg'],
   disk: ['powerLoss', 'slowDisk', 'fullDisk', 'failingDisk', 'fullStore', 'kill'],
   reorgs: ['reorg', 'split', 'clientRestart', 'clientSlow', 'clientSilent'],
-  lagging: ['gatewayRestart', 'replicaLags', 'reorg'],
+  lagging: ['gatewayRestart', 'replicaLags', 'threadStall', 'reorg'],
   clocks: ['clockRate', 'clockJump', 'pause', 'reorg'],
   'interrupted-reorgs': ['reorg', 'split', 'killInSwitch', 'replicaLags'],
   tries: ['reorg', 'split', 'killInSwitch', 'killAtCommit', 'kill', 'replicaLags', 'clientSlow'],

@@ -2,7 +2,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createWorld } from '#sim/world/world.ts'
-import { walkAuthority, walkHeadSwitch } from './explore.ts'
+import { ofHeadSwitch, walkAuthority, walkHeadSwitch, WITH_THREADS } from './explore.ts'
+import { PLANTED_FAULTS } from './memory-model.ts'
 
 for (const walk of [walkHeadSwitch, walkAuthority])
   test(`${walk.name} finds no violation in the first seeds`, () => {
@@ -11,4 +12,11 @@ for (const walk of [walkHeadSwitch, walkAuthority])
       walk(world)
       assert.equal(world.violation(), undefined, `seed ${seed}`)
     }
+  })
+
+for (const plantedFault of PLANTED_FAULTS)
+  test(`the search finds the planted fault ${plantedFault}`, () => {
+    const world = createWorld(1, 'short')
+    ofHeadSwitch({ ...WITH_THREADS, plantedFault })(world)
+    assert.match(world.violation()?.message ?? '', /serves .*block 0, after block 1 was served/)
   })

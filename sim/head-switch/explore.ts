@@ -23,7 +23,11 @@ export const SMALL: Bounds = {
   reopenings: 0,
   inFlight: 2,
   isCoarse: true,
+  hasThreads: false,
 }
+
+/** The smallest bounds in which a worker can read a torn lease. */
+export const WITH_THREADS: Partial<Bounds> = { hasThreads: true, requests: 0 }
 
 /** The bounds of the smallest group, which each search varies. */
 export const SMALL_GROUP: AuthorityBounds = {
@@ -39,7 +43,7 @@ export const SMALL_GROUP: AuthorityBounds = {
 }
 
 type Search = (world: World) => { readonly states: number }
-const ofHeadSwitch =
+export const ofHeadSwitch =
   (bounds: Partial<Bounds>): Search =>
   (world) =>
     search(world, headSwitchSpec({ ...SMALL, ...bounds }))
@@ -48,10 +52,11 @@ const ofAuthority =
   (world) =>
     search(world, authoritySpec({ ...SMALL_GROUP, ...bounds }))
 
-/** The exhaustive searches. The first two run with the tests. */
+/** The exhaustive searches. The first three run with the tests. */
 export const SEARCHES: readonly (readonly [name: string, search: Search])[] = [
   ['one head switch', ofHeadSwitch({})],
   ['a new gateway alone reaches the store', ofAuthority({ gateways: 3, storeUsers: [2], heartbeats: 2 })],
+  ['a worker reads during a head switch', ofHeadSwitch(WITH_THREADS)],
   ['two voters compete', ofAuthority({ heartbeats: 2 })],
   ['a gateway becomes a voter', ofAuthority({ voters: 1 })],
   ['a voter restarts', ofAuthority({ restarts: 1, heartbeats: 2, writes: 1 })],
@@ -64,6 +69,7 @@ export const SEARCHES: readonly (readonly [name: string, search: Search])[] = [
   ['head switch, reopening, head switch', ofHeadSwitch({ heads: 2, reopenings: 1, requests: 0 })],
   ['only zero-length leases', ofHeadSwitch({ zeroLease: [0, 1], heads: 2, requests: 2, ticks: 1 })],
   ['one gateway with zero-length leases', ofHeadSwitch({ zeroLease: [1], reopenings: 1 })],
+  ['a worker reads zero-length leases', ofHeadSwitch({ hasThreads: true, zeroLease: [0] })],
   ['a third gateway joins', ofHeadSwitch({ gateways: 3 })],
   ['to the node and back', ofHeadSwitch({ followsNode: true, heads: 2, requests: 0 })],
   [
@@ -111,6 +117,7 @@ const SPEEDS = [0.001, 0.1, 1, 1, 1]
  */
 const WEIGHTS: Readonly<Record<string, number>> = {
   passes: 0.3,
+  accepts: 0.2,
   requests: 0.15,
   sees: 0.2,
   times: 0.3,
@@ -139,6 +146,7 @@ export function walkHeadSwitch(world: World): Walked {
     leaseTicks: random.between(1, 2),
     inFlight: 10,
     isCoarse: false,
+    hasThreads: random.child('threads').chance(0.5),
     heads: WALK_STEPS,
     followsNode: random.child('node').chance(0.5),
     ticks: WALK_STEPS,

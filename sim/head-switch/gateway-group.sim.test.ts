@@ -8,7 +8,14 @@ import { startIdleProcess } from '#sim/control/run-seed.ts'
 import { createSimDisk } from '#sim/storage/disk.ts'
 import { createWorld } from '#sim/world/world.ts'
 import { createDriver } from '#test/sim/runner/in-process.ts'
-import { LEASE_MS, GroupHarness, type HarnessGateway, VOTER_TIMEOUT_MS } from './harness.ts'
+import {
+  LEASE_MS,
+  GroupHarness,
+  boundHead,
+  type HarnessGateway,
+  isReady,
+  VOTER_TIMEOUT_MS,
+} from './harness.ts'
 import { switchesOf } from '#gateway/head/leases/messages.ts'
 
 const drive = createDriver()
@@ -99,7 +106,7 @@ test('a gateway partitioned from all others rejects requests and is not ready, b
   for (const { process } of [coordinator, third]) harness.network.cut(process.name, second.process.name)
   await run(6)
   assert.equal(await done(harness.request(second)), undefined)
-  assert.deepEqual([second.group?.isReady(), third.group?.isReady(), isAtTip(third)], [false, true, true])
+  assert.deepEqual([isReady(second), isReady(third), isAtTip(third)], [false, true, true])
   assert.match(
     second.group?.status().noLeaseReason ?? '',
     /^the coordinator gateway1 at .* cannot be reached/,
@@ -155,8 +162,7 @@ for (const [when, fault] of [
       const { harness, coordinator, second, third, feeds, run, pass, done, isolate } = await setup({
         failoverMs: 0,
       })
-      const isClosed = ({ group, process }: HarnessGateway): boolean =>
-        group?.bind(process.incarnation()?.clock.nowMs() ?? 0, 0) === undefined
+      const isClosed = (gateway: HarnessGateway): boolean => boundHead(gateway) === undefined
       const before = harness.lastServed
       harness.network.setLatency({ min: 5, max: 5 })
       harness.produceBlock()
@@ -179,7 +185,7 @@ test('a gateway that joins while the replicas stay behind the end of the feed se
   third.process.killAndRestart('is killed')
   await run(3)
   assert.equal((await done(harness.request(third)))?.position, feeds[0].head.position)
-  assert.ok(third.group?.isReady())
+  assert.ok(isReady(third))
 })
 
 test('a gateway that the coordinator has stopped waiting for does not take over at the head that it knows', async () => {
@@ -368,7 +374,7 @@ for (const fault of ['cut off', 'paused'])
 
 test('a wall clock jump invalidates the read lease', async () => {
   const { second } = await setup()
-  const bind = () => second.group?.bind(second.process.incarnation()?.clock.nowMs() ?? 0, 0)
+  const bind = () => boundHead(second)
   assert.ok(bind())
   second.process.setClock(1, 5_000)
   assert.equal(bind(), undefined)
@@ -402,7 +408,7 @@ test('with session consistency a gateway serves its own heads, and marks them, w
   const isMarked = async (): Promise<boolean> => 'isOwn' in ((await done(harness.request(second))) as object)
   isolate(second)
   await run(6)
-  assert.deepEqual([await isMarked(), isAtTip(second), second.group?.isReady()], [true, true, true])
+  assert.deepEqual([await isMarked(), isAtTip(second), isReady(second)], [true, true, true])
   harness.counts.rejections = 0
   harness.network.healAll()
   harness.store.partitioned.clear()
@@ -485,7 +491,7 @@ test('a feed that has lost the served blocks for good is served only after a for
   Object.assign(feeds[0], { head, isStopped: true })
   for (const { group } of harness.gateways) group?.take({ kind: 'lost', id: 'herd/1' }, 'herd/1')
   await run(3)
-  assert.ok(harness.gateways.every(({ group }) => !group?.isReady()))
+  assert.ok(harness.gateways.every(({ workers }) => workers.every(({ head }) => !head.isReady())))
   assert.match(world.trace.lines().join(), /gateway\/feed-missing/)
   assert.match(world.trace.lines().join(), /feed\/truncated/)
   harness.lastServed = undefined // the operator waives P3

@@ -1,6 +1,6 @@
 /**
  * Test harness for a gateway group: production group members on a simulated network and control store.
- * Each gateway receives status updates from one replica per feed, with its own lag. No blocks are executed,
+ * Each gateway has a main thread and two workers. It receives status updates from one replica per feed, with its own lag. No blocks are executed,
  * so runs are cheap. Every response is checked against all earlier responses.
  */
 import { readGroup, type TargetFeed } from '#gateway/group/store.ts'
@@ -8,9 +8,15 @@ import { createConditions } from '#base/telemetry/conditions.ts'
 import type { Transport } from '#base/io/net/transport.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { openScope } from '#base/lib/scope.ts'
-import { compareHeads, sameHead } from '#ethereum/chain/block/decided-head.ts'
+import { compareHeads, type DecidedHead, sameHead } from '#ethereum/chain/block/decided-head.ts'
 import type { GroupHead } from '#gateway/head/leases/messages.ts'
 import { GatewayGroup } from '#gateway/group/gateway-group.ts'
+import { Publisher } from '#gateway/head/publisher.ts'
+import { WorkerHead } from '#gateway/head/worker-head.ts'
+import type { HeadDeps } from '#gateway/head/chosen-head.ts'
+import type { FeedInput } from '#gateway/head/feed-view.ts'
+import type { HeadTracker } from '#gateway/head/head.ts'
+import { createInbox, type SimThread, startThread } from '#sim/world/thread.ts'
 import { DurableHead } from '#gateway/head/durable-head.ts'
 import { openHardState } from '#gateway/group/hard-state.ts'
 import { createSimDisk, type SimDisk } from '#sim/storage/disk.ts'
@@ -32,10 +38,24 @@ export const LEASE_MS = 200
 /** The minimum of `--voter-timeout`, shortened like the other timers. */
 export const VOTER_TIMEOUT_MS = (gatewayGroupOptions.voterTimeoutMs.min / LEASE_DURATION_MS) * LEASE_MS
 const STATUS_MS = 250
+const WORKERS = 2
+
+export interface HarnessWorker {
+  readonly thread: SimThread
+  readonly head: WorkerHead
+  /** Runs a callback in the worker's thread, like a message. */
+  readonly receive: (message: () => void) => void
+  /** Ends the thread, and starts another in its place. */
+  restart(): void
+}
 
 export interface HarnessGateway {
   readonly process: SimProcess
+  /** The group member, which runs in `main`. */
   group: GatewayGroup | undefined
+  main: SimThread | undefined
+  /** Each request goes to one of these. */
+  workers: HarnessWorker[]
   /** Holds the hard state, from the gateway's next start. */
   disk: SimDisk | undefined
   /** True if it also keeps the served head on that disk, from its next start. */
@@ -60,6 +80,16 @@ export interface HarnessOptions {
   readonly waitMs?: number
 }
 
+/** Returns the head to which a gateway's first worker would bind a request now, or undefined if it would wait. */
+export function boundHead({ workers: [worker] }: HarnessGateway): DecidedHead | undefined {
+  return worker?.head.bind(worker.thread.clock.nowMs(), 0)
+}
+
+/** Returns true if all workers of a running gateway are ready. */
+export function isReady({ workers }: HarnessGateway): boolean {
+  return workers.length > 0 && workers.every(({ head }) => head.isReady())
+}
+
 export class GroupHarness {
   readonly network: Network
   readonly store: SimStore
@@ -77,6 +107,8 @@ export class GroupHarness {
   readonly #operator: Incarnation
   readonly #leaseMs: number
   readonly #waitMs: number
+  readonly #mainInboxes = new Map<HarnessGateway, HarnessWorker['receive']>()
+  #requests = 0
 
   constructor(world: World, { gateways = 3, leaseMs = LEASE_MS, waitMs = leaseMs / 2 }: HarnessOptions = {}) {
     this.#leaseMs = leaseMs
@@ -93,6 +125,8 @@ export class GroupHarness {
       const gateway: HarnessGateway = {
         process,
         group: undefined,
+        main: undefined,
+        workers: [],
         disk: createSimDisk(world.random.child(`disk${n}`)),
         settings: {},
         isLagging: false,
@@ -123,9 +157,11 @@ export class GroupHarness {
   }
 
   /** Sends a request now. A paused gateway handles it after resuming, and a dead one never responds. */
-  request({ process, group }: HarnessGateway): Promise<GroupHead | undefined> {
+  request(
+    { process, workers }: HarnessGateway,
+    worker = workers[this.#requests++ % WORKERS],
+  ): Promise<GroupHead | undefined> {
     const { promise, resolve } = Promise.withResolvers<GroupHead | undefined>()
-    const incarnation = process.incarnation()
     const before = this.lastServed
     const onResponse = (head: GroupHead | undefined): void => {
       this.counts[head === undefined ? 'rejections' : 'responses']++
@@ -141,11 +177,12 @@ export class GroupHarness {
         )
       resolve(head)
     }
-    incarnation?.after(0, () => {
-      if (incarnation.signal.aborted) return // a gateway closes its port before it leaves its group
-      const arrivedMs = incarnation.clock.nowMs()
-      const bind = () => group?.bind(arrivedMs, 0) as GroupHead | undefined
-      void group?.wait(bind, arrivedMs + this.#waitMs, incarnation.signal).then(onResponse)
+    worker?.thread.after(0, () => {
+      const { thread, head } = worker
+      if (thread.signal.aborted) return // a gateway closes its port before it leaves its group
+      const arrivedMs = thread.clock.nowMs()
+      const bind = () => head.bind(arrivedMs, 0) as GroupHead | undefined
+      void head.wait(bind, arrivedMs + this.#waitMs, thread.signal).then(onResponse)
     })
     return promise
   }
@@ -177,7 +214,8 @@ export class GroupHarness {
     await (await this.readStored()).writeOrder({ ...wanted, lease: '1' })
   }
 
-  async #run(gateway: HarnessGateway, listen: string, incarnation: Incarnation): Promise<void> {
+  async #run(gateway: HarnessGateway, listen: string, process: Incarnation): Promise<void> {
+    const incarnation = startThread(process, 'the main thread', this.#world)
     const scope = openScope(incarnation.name)
     const forcedTakeovers = { add: () => void this.counts.forcedTakeovers++ }
     const metrics = { ...createGatewayMetrics(noopMeter), forcedTakeovers }
@@ -187,6 +225,7 @@ export class GroupHarness {
     const hardState = disk && (await openHardState('store', { disk, random, log }))
     const durableHead =
       disk && gateway.savesHead ? await DurableHead.open({ disk, clock, log, scope }) : undefined
+    const conditions = createConditions(GATEWAY_CONDITIONS, { log, gauge: metrics.condition })
     const group: GatewayGroup = new GatewayGroup(
       {
         id: incarnation.name,
@@ -204,50 +243,93 @@ export class GroupHarness {
         random: incarnation.random,
         log: incarnation.log,
         metrics,
-        conditions: createConditions(GATEWAY_CONDITIONS, { log: incarnation.log, gauge: metrics.condition }),
+        conditions,
+        publish: () => publisher.publish(),
         transport: this.#transportOf(incarnation),
         control: this.store.client(incarnation),
         hardState,
         durableHead,
-        followNode: 'auto',
+        ...this.#membersOf(gateway, incarnation, () => group),
         load: () => this.load,
-        nodes: (feed = this.feeds[0]?.name) => {
-          const { position = 0, head } = this.feeds.find(({ name }) => name === feed)?.head ?? {}
-          const nodes = gateway.lacksNodes ? [] : this.nodes
-          return {
-            feed,
-            nodes,
-            isComplete: true,
-            read: { position, number: head?.number ?? 0 },
-            nowMs: incarnation.clock.nowMs(),
-          }
-        },
-        giveUp() {},
         moved: (head) => this.#onHeadChange(gateway, head as GroupHead),
         hashAt: (_, at, number) =>
           incarnation.clock.sleep(incarnation.random.unit() * 10).then(() => this.chain.hashAt(at, number)),
-        requestFeedEnd: (feed, nonce) => {
-          const {
-            head,
-            isUnreachable,
-            unapplied = 0,
-          } = this.feeds.find(({ name }) => name === feed) as SimFeed
-          if (isUnreachable) return
-          const next = head.position + 1 + unapplied
-          incarnation.after(1, () => group.take({ kind: 'feedEnd', nonce, next }, feed))
-        },
       },
       scope,
     )
+    const publisher: Publisher = new Publisher({
+      state: () => ({ ...group.state(), identity: undefined, conditions: conditions.all() }),
+      requestLease: (arrivedMs) => group.requestLease(arrivedMs),
+    })
+
+    const toMain = createInbox(incarnation)
+    let starts = 0
+    const startWorker = (index: number): HarnessWorker => {
+      const thread = startThread(process, `worker ${++starts}`, this.#world)
+      const receive = createInbox(thread)
+      const port = { post: () => receive(() => head.changed()) }
+      const head: WorkerHead = new WorkerHead({
+        ...thread,
+        ...this.#membersOf(gateway, thread, () => head),
+        metrics,
+        conditions,
+        main: {
+          memory: publisher.memory,
+          post(message) {
+            if (message.kind === 'requestLease') toMain(() => publisher.requestLease(port, message.arrivedMs))
+          },
+        },
+        moved() {},
+        learn() {},
+      })
+      publisher.workers.add(port)
+      port.post()
+
+      const restart = (): void => {
+        thread.exit()
+        publisher.workers.delete(port)
+        gateway.workers[index] = startWorker(index)
+      }
+      return { thread, head, receive, restart }
+    }
+
     gateway.group = group
-    incarnation.onEnd(() => (gateway.group = undefined))
+    gateway.main = incarnation
+    this.#mainInboxes.set(gateway, toMain)
+    gateway.workers = Array.from({ length: WORKERS }, (_, index) => startWorker(index))
+    process.onEnd(() => Object.assign(gateway, { group: undefined, main: undefined, workers: [] }))
+
     const heartbeat = (): void => {
       for (const feed of this.feeds) this.#sendStatus(gateway, feed)
-      incarnation.after(STATUS_MS, heartbeat)
+      process.after(STATUS_MS, heartbeat)
     }
     heartbeat()
     await Promise.race([aborted(incarnation.signal), scope.failed])
     await scope.close()
+  }
+
+  /** Returns the dependencies through which a thread's view of the head reaches the replicas and the masters. */
+  #membersOf(
+    gateway: HarnessGateway,
+    thread: SimThread,
+    view: () => HeadTracker,
+  ): Pick<HeadDeps, 'followNode' | 'nodes' | 'giveUp' | 'requestFeedEnd'> {
+    return {
+      followNode: 'auto',
+      nodes: (feed = this.feeds[0]?.name) => {
+        const { position = 0, head } = this.feeds.find(({ name }) => name === feed)?.head ?? {}
+        const nodes = gateway.lacksNodes ? [] : this.nodes
+        const read = { position, number: head?.number ?? 0 }
+        return { feed, nodes, isComplete: true, read, nowMs: thread.clock.nowMs() }
+      },
+      giveUp() {},
+      requestFeedEnd: (feed, nonce) => {
+        const { head, isUnreachable, unapplied = 0 } = this.feeds.find(({ name }) => name === feed) as SimFeed
+        if (isUnreachable) return
+        const next = head.position + 1 + unapplied
+        thread.after(1, () => view().take({ kind: 'feedEnd', nonce, next }, feed))
+      },
+    }
   }
 
   #transportOf(incarnation: Incarnation): Transport {
@@ -264,30 +346,33 @@ export class GroupHarness {
     }
   }
 
-  #sendStatus({ group, isLagging, applied, lost }: HarnessGateway, feed: SimFeed): void {
-    if (lost.has(feed)) return group?.take({ kind: 'lost', id: feed.name }, feed.name)
-    const head = (isLagging ? applied.get(feed) : undefined) ?? feed.head
-    applied.set(feed, head)
+  /** Sends a replica's status to each thread of a gateway. */
+  #sendStatus(gateway: HarnessGateway, feed: SimFeed): void {
+    const { group, workers, isLagging, applied, lost } = gateway
     const { name } = feed
-    group?.take(
-      {
-        kind: 'status',
-        id: name,
-        group: name,
-        role: 'replica',
-        holds: feed.holds,
-        rollbacks: feed.rollbacks,
-        applied: head.position + 1,
-        head,
-        routable: true,
-      },
-      name,
-    )
+    const head = (isLagging ? applied.get(feed) : undefined) ?? feed.head
+    if (!lost.has(feed)) applied.set(feed, head)
+
+    const input: FeedInput = lost.has(feed)
+      ? { kind: 'lost', id: name }
+      : {
+          kind: 'status',
+          id: name,
+          group: name,
+          role: 'replica',
+          holds: feed.holds,
+          rollbacks: feed.rollbacks,
+          applied: head.position + 1,
+          head,
+          routable: true,
+        }
+    this.#mainInboxes.get(gateway)?.(() => group?.take(input, name))
+    for (const worker of workers) worker.receive(() => worker.head.take(input, name))
   }
 
   /**
    * Checks a new served head, and acts as a subscriber that is notified of it and immediately queries the
-   * other gateways.
+   * other gateways, and each worker of its own.
    */
   #onHeadChange(gateway: HarnessGateway, head: GroupHead): void {
     const { trace, violate } = this.#world
@@ -306,5 +391,6 @@ export class GroupHarness {
     if (this.chain.hashAt(head, before.finalized.number) !== before.finalized.hash)
       violate('P3', `finalized block ${before.finalized.number} is no longer on the served chain`)
     for (const other of this.gateways) if (other !== gateway) void this.request(other)
+    for (const worker of gateway.workers) void this.request(gateway, worker)
   }
 }

@@ -37,6 +37,7 @@ import {
   type ToCoordinator,
   type ToHolder,
 } from '#gateway/head/leases/messages.ts'
+import { beginRead, beginWrite, createMemory, type PlantedFault, published, type SharedMemory, stepMain, stepWorker } from './memory-model.ts'
 import type { Action as AnyAction, Spec } from './spec.ts'
 
 /** Gateway clocks run at the slowest rate that the protocol allows. */
@@ -68,6 +69,9 @@ export interface Bounds {
    * dropped, writes are instant, and the last term always has authority.
    */
   readonly isCoarse: boolean
+  /** Gives the first gateway a main thread and a worker, whose steps are single loads and stores (memory-model.ts). */
+  readonly hasThreads: boolean
+  readonly plantedFault?: PlantedFault
 }
 
 type Envelope = { readonly gateway: number; readonly term: number } & (
@@ -94,6 +98,10 @@ interface Model {
   /** The coordinator of each term, with its ceiling or the node's block at the start of that term. */
   terms: { readonly view: Coordinator; readonly end: number }[]
   holders: Holder[]
+  /** The first gateway's shared memory, with `hasThreads`. */
+  memory?: SharedMemory
+  /** A violation that the last action has found. */
+  violation?: string | undefined
   messages: Envelope[]
   requests: number
   reopenings: number
@@ -110,7 +118,7 @@ export function headSwitchSpec(bounds: Bounds): Spec<Model> {
     actions: (model) => actionsOf(model, bounds),
     act: (model, action) => act(model, action, bounds),
     // The random walks cover the effects of past coordinators.
-    essence: ({ messages, ...model }) => [{ ...model, terms: model.terms.at(-1) }, messages],
+    essence: ({ messages, violation: _violation, ...model }) => [{ ...model, terms: model.terms.at(-1) }, messages],
     terms: (model) => model.terms.length,
   }
 }
@@ -146,6 +154,7 @@ function createModel(bounds: Bounds): Model {
   for (const gateway of members.keys()) sendLeaseRequest(model, gateway, 1)
   for (let envelope = model.messages.shift(); envelope; envelope = model.messages.shift())
     deliver(model, envelope, bounds)
+  if (bounds.hasThreads) model.memory = createMemory(holders[0] as Holder)
   return model
 }
 
@@ -165,7 +174,11 @@ function copyOf(model: Model): Model {
 function act(model: Model, { apply }: Action, bounds: Bounds): string | undefined {
   apply(model)
   if (bounds.isCoarse) coarsen(model, bounds)
-  const { served, holders, messages } = model
+  const { served, memory, violation, messages } = model
+  if (violation !== undefined) return violation
+
+  // With threads, a gateway serves what its main thread has published.
+  const holders = model.holders.map((holder, i) => (i === 0 && memory ? { ...holder, ...published(memory) } : holder))
   messages.length = Math.min(messages.length, bounds.inFlight)
   served[nowOf(model)] = Math.max(...served, ...holders.map(({ head }) => head?.head.number ?? 0))
   for (const [gateway, holder] of holders.entries())
@@ -235,13 +248,15 @@ function actionsOf(model: Model, bounds: Bounds): Action[] {
   for (let old = Math.max(1, bounds.isCoarse ? term : term - 1); old <= term; old++) {
     addCoordinatorActions(model, { bounds, term: old }, add)
     for (const [gateway, { round }] of model.holders.entries())
-      if (model.requests < bounds.requests && round.term <= old)
+      if (model.requests < bounds.requests && round.term <= old && !isWriting(model, gateway))
         add(`gateway ${gateway}`, `requests a lease from coordinator ${old}`, (next) => {
           next.requests++
           sendLeaseRequest(next, gateway, old)
         })
   }
+  if (model.memory !== undefined) addThreadActions(model.memory, bounds, add)
   for (const [i, envelope] of model.messages.entries()) {
+    if ('down' in envelope && isWriting(model, envelope.gateway)) continue
     const [actor, what] =
       'up' in envelope
         ? [`coordinator ${envelope.term}`, `receives ${envelope.up.kind} from gateway ${envelope.gateway}`]
@@ -258,6 +273,32 @@ function actionsOf(model: Model, bounds: Bounds): Action[] {
 
 type Add = (actor: string, what: string, apply: Action['apply']) => void
 type InTerm = { readonly bounds: Bounds; readonly term: number }
+
+/** Returns true while a gateway's main thread is in the middle of a write, and so handles nothing else. */
+function isWriting({ memory }: Model, gateway: number): boolean {
+  return gateway === 0 && memory !== undefined && memory.steps.length > 0
+}
+
+function addThreadActions(memory: SharedMemory, { plantedFault }: Bounds, add: Add): void {
+  const [step] = memory.steps
+  if (step !== undefined)
+    add('gateway 0', typeof step === 'string' ? `stores ${step}` : `sends ${step.up.kind}`, (next) => {
+      const [after, reply] = stepMain(memory, next.holders[0] as Holder, plantedFault)
+      next.memory = after
+      if (reply !== undefined) next.messages.push({ gateway: 0, ...reply })
+    })
+
+  if (memory.read === undefined)
+    add('worker', 'accepts a request', (next) => {
+      next.memory = beginRead(memory, nowOf(next) * GATEWAY_CLOCK_RATE, Math.max(...next.served))
+    })
+  else
+    add('worker', `loads ${memory.read.next}`, (next) => {
+      const [after, violation] = stepWorker(memory, plantedFault)
+      next.memory = after
+      next.violation = violation
+    })
+}
 
 function addCoordinatorActions(model: Model, at: InTerm, add: Add): void {
   const { bounds, term } = at
@@ -378,7 +419,9 @@ function deliver(model: Model, envelope: Envelope, bounds: Bounds): void {
   if ('up' in envelope)
     return stepTerm(model, { bounds, term }, { kind: 'message', from: String(gateway), message: envelope.up })
   const up = stepHolder(model.holders[gateway] as Holder, envelope.down, nowOf(model) * GATEWAY_CLOCK_RATE)
-  if (up !== undefined) model.messages.push({ gateway, term, up })
+  if (gateway === 0 && model.memory !== undefined)
+    model.memory = beginWrite(model.memory, up && { term, up }, bounds.plantedFault)
+  else if (up !== undefined) model.messages.push({ gateway, term, up })
 }
 
 function stepTerm(model: Model, { bounds, term }: InTerm, input: CoordinatorInput): void {

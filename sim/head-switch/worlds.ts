@@ -121,12 +121,16 @@ function processFaults(
   const all = harness.gateways.map((gateway) => gateway.process)
   const feed =
     harness.feeds.find(({ name }) => name === harness.lastServed?.feed) ?? random.pick(harness.feeds)
+  const pickWorker = () => victim.workers[random.between(0, 1)]
   return {
     kill: [() => process.kill('is killed'), () => process.start()],
     stop: [() => process.stop(), () => process.start()],
     'stop of all': [() => all.forEach((one) => one.stop()), () => all.forEach((one) => one.start())],
     'power cut': [() => [process.kill('loses power'), victim.disk?.crash()], () => process.start()],
     pause: [() => process.pause(), () => process.resume()],
+    'stalled main thread': [() => victim.main?.stall(3 * LEASE_MS * random.unit())],
+    'stalled worker': [() => pickWorker()?.thread.stall(3 * LEASE_MS * random.unit())],
+    'restarted worker': [() => pickWorker()?.restart()],
     blackout: [() => all.forEach((one) => one.kill('is killed')), () => all.forEach((one) => one.start())],
     'clock jump': [() => process.setClock(process.clockSkew().rate, random.between(-1e6, 1e6))],
     'lagging replicas': [() => (victim.isLagging = true), () => (victim.isLagging = false)],

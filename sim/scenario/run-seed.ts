@@ -204,6 +204,8 @@ export function createSimulation(options: ScenarioOptions, world: World) {
       requestTimeMaxMs: requestTimeoutMsOf(options),
       dishonesty,
       gateways: drawGatewayCount(),
+      // The runs with zones are long, and each worker adds the statuses of all members.
+      gatewayWorkers: hasZones ? 1 : world.random.child('gateway workers').between(1, 2),
       losesPower,
       followNode: followsNode(options.scenario) && !(losesPower && world.seed % 3 === 0) ? 'auto' : 'never',
       isProduction: hasZones,

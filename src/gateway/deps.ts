@@ -18,7 +18,8 @@ import type { MaxLag } from './group/freshness.ts'
 import type { GatewayGroupDeps } from './group/gateway-group.ts'
 import type { GroupSettings } from './group/options.ts'
 import type { GroupStore } from './group/store.ts'
-import type { HeadDeps } from './head/head.ts'
+import type { HeadDeps } from './head/chosen-head.ts'
+import type { MainPort } from './head/worker-messages.ts'
 import type { Monitoring } from './metrics.ts'
 import type { GatewayOptions } from './options.ts'
 import type { Identity } from './routing/links.ts'
@@ -40,21 +41,9 @@ export interface GatewaySettings extends GatewayOptions, ForwardLists, SendOptio
   readonly secret: string | undefined
 }
 
-export interface GatewayDeps {
-  /** Undefined for a standalone gateway, which belongs to no gateway group. */
-  readonly sharing?: GroupConfig | undefined
-  /** Stores the served head across restarts. Undefined if the gateway has no directory to write to. */
-  readonly durableHead?: HeadDeps['durableHead']
-  /** Set if this process is one of several that form the gateway. */
-  readonly worker?: WorkerDeps | undefined
-  /**
-   * Returns the replica that runs in this thread, if there is one now. The gateway must still find it in `directory`
-   * and connect to it. Reads for the stream of this thread are then function calls.
-   */
-  readonly local?: (() => LocalReplica | undefined) | undefined
+/** What both the main thread and the workers of a gateway need. */
+interface ThreadDeps {
   readonly transport: Transport
-  /** The table in which connections record the state of their peers. */
-  readonly peers?: PeerTable
   /** The addresses of the replicas and masters. */
   readonly directory: Directory
   /** True if gossip fills the directory. */
@@ -63,6 +52,28 @@ export interface GatewayDeps {
   readonly random: Random
   readonly log: Logger
   readonly meter: ScrapableMeter
+}
+
+/** What a gateway's main thread needs (`main.ts`). */
+export interface GatewayMainDeps extends ThreadDeps {
+  /** Undefined for a standalone gateway, which belongs to no gateway group. */
+  readonly sharing?: GroupConfig | undefined
+  /** Stores the served head across restarts. Undefined if the gateway has no directory to write to. */
+  readonly durableHead?: HeadDeps['durableHead']
+  /** The table in which connections record the state of their peers. */
+  readonly peers?: PeerTable
+  readonly chain?: SharedChoice<Identity> | undefined
+}
+
+/** What a gateway's worker needs, besides its connection to the main thread. */
+export interface GatewayDeps extends ThreadDeps {
+  /** Set if this process is one of several that form the gateway. */
+  readonly worker?: WorkerDeps | undefined
+  /**
+   * Returns the replica that runs in this thread, if there is one now. The gateway must still find it in `directory`
+   * and connect to it. Reads for the stream of this thread are then function calls.
+   */
+  readonly local?: (() => LocalReplica | undefined) | undefined
   /** The URLs of the upstreams and of the relays for private transactions, and the HTTP client for them. */
   readonly outside?:
     | Readonly<Record<'upstream' | 'relay', readonly string[]> & Pick<EndpointDeps, 'http' | 'sizeLimits'>>
@@ -85,10 +96,10 @@ export interface GatewayDeps {
 }
 
 /**
- * The I/O, metrics and conditions of the process, which every component of a gateway may use. A component
+ * The I/O, metrics and conditions of a worker, which every component of it may use. A component
  * that needs another one gets it as a separate dependency.
  */
-export type Environment = GatewayDeps & Monitoring
+export type Environment = GatewayDeps & Monitoring & { readonly main: MainPort }
 
 /** What a gateway needs to join a gateway group. */
 export interface GroupConfig {

@@ -1,10 +1,11 @@
 /**
- * The gateway: a JSON-RPC load balancer with a monotonic head, which stores no chain state. This file creates
- * its parts and connects them, so start reading here.
+ * The gateway: a JSON-RPC load balancer with a monotonic head, which stores no chain state. It has a *main thread*,
+ * which chooses the head (`main.ts`), and *workers*, which serve requests. This file creates the parts of a worker
+ * and connects them, so start reading here.
  *
- * The path of a block: a replica reports it in its periodic status message (`member-events.ts`).
- * `head/head.ts` decides whether to serve it, or `group/gateway-group.ts` does if several gateways share a
- * head. `newHeads` below then notifies the other parts.
+ * The path of a block: a replica reports it in its periodic status message (`track-head.ts`). In the main thread,
+ * `head/standalone-head.ts` decides whether to serve it, or `group/gateway-group.ts` does if several gateways share a
+ * head. A worker reads it from shared memory (`head/worker-head.ts`), and `newHeads` below then notifies the other parts.
  *
  * The path of a request: it arrives at a port that `src/service/gateway/ports.ts` has opened, `auth/guard.ts`
  * checks its API key, `request/rpc-handler.ts` admits it, and `request/dispatcher.ts` splits it into calls. A
@@ -13,17 +14,20 @@
  */
 import { isNodeHead } from '#ethereum/chain/block/decided-head.ts'
 import type { Scope } from '#base/lib/scope.ts'
-import type { GatewayDeps, GatewaySettings } from './deps.ts'
+import type { GatewayDeps, GatewayMainDeps, GatewaySettings } from './deps.ts'
 import { createFilters } from './filters/create-filters.ts'
 import { createDevNodeOverride } from './forward/dev-node-override.ts'
+import type { MainPort } from './head/worker-messages.ts'
+import { connectWorker, type GatewayMain, startGatewayMain } from './main.ts'
 import { followMembers } from './member-events.ts'
 import { createMembers } from './members.ts'
-import { createMonitoring, type GatewayMetrics } from './metrics.ts'
+import { createMonitoring, type GatewayMetrics, withThoseOf } from './metrics.ts'
 import type { GroupLimits } from './rate-limit/group-limits.ts'
 import { createReads } from './reads.ts'
 import { createDispatch } from './request/create-dispatch.ts'
 import { createHandlers, type Handlers } from './request/handlers.ts'
 import { Shutdown } from './request/shutdown.ts'
+import type { Findings } from './self-check/findings.ts'
 import { startSelfCheck } from './self-check/self-check.ts'
 import { startHead } from './start-head.ts'
 import { type ChainFacts, readChainFacts } from './status/chain-facts.ts'
@@ -35,11 +39,6 @@ import { startTransactions } from './transactions/transactions.ts'
 
 export interface Gateway extends Handlers {
   readonly metrics: GatewayMetrics
-  /**
-   * Resolves once the gateway accepts connections from the other gateways of its group. Undefined without a
-   * group.
-   */
-  readonly joined: Promise<void> | undefined
   /** Returns the gateway's status, with the totals of all its processes. */
   status(): GatewayStatus
   /** Like `status`, but first asks the other processes for their totals. */
@@ -58,11 +57,28 @@ export interface Gateway extends Handlers {
   answerWaiting(): Promise<void>
 }
 
+/** Starts a gateway's main thread and one worker, both in the calling thread. */
+export function startGateway(
+  options: GatewaySettings,
+  deps: GatewayMainDeps & GatewayDeps,
+  scope: Scope,
+): Gateway & Pick<GatewayMain, 'joined'> {
+  const main = startGatewayMain(options, { ...deps, chain: deps.worker?.chain }, scope)
+  return {
+    ...startGatewayWorker(options, { ...deps, main: connectWorker(main) }, scope),
+    joined: main.joined,
+  }
+}
+
 /**
- * Starts a gateway that connects to the members of the directory and serves requests until `scope` is closed.
+ * Starts a worker that connects to the members of the directory and serves requests until `scope` is closed.
  * It opens no HTTP port: attach the returned handlers to a server.
  */
-export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope: Scope): Gateway {
+export function startGatewayWorker(
+  options: GatewaySettings,
+  deps: GatewayDeps & { readonly main: MainPort },
+  scope: Scope,
+): Gateway {
   const { worker } = deps
   const env = { ...deps, ...createMonitoring(deps) }
   const shutdown = new Shutdown(env.clock)
@@ -71,7 +87,9 @@ export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope:
   // Create the links to the replicas and masters, the served head, and the means to read at that head.
   const members = createMembers(options, env, scope)
   const { links, masters, coverage, standIn, settings, times, publicCondition } = members
-  const { head, group, statuses, load, newHeads, feedMoves } = startHead(options, { ...env, members }, scope)
+  const heads = startHead(options, { ...env, members, findings: () => findings }, scope)
+  const { head, load, newHeads, feedMoves } = heads
+  const { group } = head
   const reads = createReads(options, { ...env, members, head, stopping })
   const { forwarder: forward, relays, responses, served } = reads
 
@@ -85,7 +103,7 @@ export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope:
     scope,
   )
   const selfCheck = startSelfCheck({ ...env, links, masters, settings, head, group, options }, scope)
-  const findings = selfCheck?.findings
+  const findings: Findings | undefined = selfCheck?.findings
   const devNodeOverride = createDevNodeOverride({ ...env, forward, head })
   const filters = createFilters({
     members,
@@ -103,6 +121,7 @@ export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope:
     standIn,
     times,
     publicCondition,
+    conditions: withThoseOf(head, env.conditions),
     head,
     group,
     request: served.read,
@@ -135,6 +154,7 @@ export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope:
   const { handlers, traffic } = createHandlers(options, {
     ...env,
     members,
+    head,
     group,
     load,
     reads,
@@ -160,25 +180,23 @@ export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope:
   // Connect to the members, now that every part that receives their reports exists.
   followMembers(members, {
     head,
-    statuses,
+    headEvents: heads.events,
     responses,
     devNodeOverride,
     findings,
     pending: subscriptions.pending,
-    clock: env.clock,
   })
+  heads.follow()
   scope.spawn('check health', (signal) => health.run(signal))
-  scope.defer(() => head.close())
 
   return {
     ...handlers,
     metrics: env.metrics,
-    joined: group?.listening,
     status,
     freshStatus,
     ownStatus,
     describeChain: (blockHash, signal) => readChainFacts(blockHash, served.read, signal),
-    shareLimits: (limits) => group?.shareLimits(limits, scope),
+    shareLimits: heads.shareLimits,
     isReady: () =>
       head.isReady() || (isNodeHead(head.served()) && health.describe().service === 'through the node'),
     failReadiness: () => health.drain(),

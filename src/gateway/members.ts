@@ -1,16 +1,18 @@
 /**
- * A gateway's links to the replicas and masters, and the state that it derives from their periodic status
+ * A worker's links to the replicas and masters, and the state that it derives from their periodic status
  * messages. `member-events.ts` keeps that state current.
  */
+import { demoted } from '#base/io/logger.ts'
 import { createBufferPool } from '#base/lib/buffer-pool.ts'
 import type { Scope } from '#base/lib/scope.ts'
 import { createPublicCondition } from '#base/telemetry/condition-table.ts'
 import type { Environment, GatewaySettings } from './deps.ts'
 import { MasterSelector } from './forward/master-selector.ts'
 import { StandIn } from './forward/stand-in.ts'
+import { isInGroup } from './head/worker-messages.ts'
 import { Coverage } from './routing/coverage.ts'
 import { EndpointSettings } from './routing/endpoint-settings.ts'
-import { Links } from './routing/links.ts'
+import { type Identity, Links } from './routing/links.ts'
 import { SilentLoad } from './routing/silent-load.ts'
 import { createStatusTimestamps } from './status/status-timestamps.ts'
 
@@ -30,11 +32,19 @@ export function createMembers(
   deps: Environment,
   scope: Scope,
 ) {
-  const { clock, conditions, worker, usesGossip = false } = deps
+  const { clock, conditions, worker, log, usesGossip = false } = deps
 
+  // The main thread has links to the same members. It chooses the chain, logs, and fills the table of peers.
+  const identity = Promise.withResolvers<Identity>()
   const links = new Links(
-    { gateway: id, secret, feeds: deps.sharing ? 'several' : 'one' },
-    { ...deps, chunks: createBufferPool(POOLED_BYTES_MAX), chain: worker?.chain },
+    { gateway: id, secret, feeds: isInGroup(deps.main) ? 'several' : 'one' },
+    {
+      ...deps,
+      log: demoted(log),
+      peers: undefined,
+      chunks: createBufferPool(POOLED_BYTES_MAX),
+      identity: identity.promise,
+    },
     scope,
   )
   const masters = new MasterSelector({ links, clock, pendingMaster: worker?.pendingMaster, preconfirmations })
@@ -42,6 +52,8 @@ export function createMembers(
 
   return {
     links,
+    /** Lets the links connect to the members of this chain. */
+    admit: identity.resolve,
     masters,
     standIn: new StandIn(masters, () => usesGossip || links.members('replica').length > 0, clock),
     silentLoad: new SilentLoad(clock),

@@ -42,28 +42,30 @@ export type GatewayMetrics = ReturnType<typeof createGatewayMetrics>
 
 export type Monitoring = ReturnType<typeof createMonitoring>
 
-/** Creates the metrics and conditions of one process, and its check for memory pressure (`isLowOnMemory`). */
+/** Creates the metrics and conditions of one thread, and its check for memory pressure (`isLowOnMemory`). */
 export function createMonitoring(deps: {
   readonly meter: Meter
   readonly log: Logger
   readonly memory?: MemoryGuard
-  readonly worker?: { readonly isFirst: boolean } | undefined
+  /** Called after a condition has changed. */
+  readonly changed?: () => void
 }) {
   const metrics = createGatewayMetrics(deps.meter)
 
-  // Count head changes only in the first worker, because all workers see the same heads.
-  if (deps.worker?.isFirst === false) {
-    const ignored = { add: () => {} }
-    metrics.headUpdates = ignored
-    metrics.headRollbacks = ignored
-    metrics.headMismatches = ignored
-  }
-
   return {
     metrics,
-    conditions: createConditions(GATEWAY_CONDITIONS, { log: deps.log, gauge: metrics.condition }),
+    conditions: createConditions(GATEWAY_CONDITIONS, { ...deps, gauge: metrics.condition }),
     isLowOnMemory: (wantedBytes?: number): boolean => deps.memory?.isLowOnMemory(wantedBytes) === true,
   }
+}
+
+/** Returns a view of a worker's conditions in which those of its main thread are active too. */
+export function withThoseOf(
+  main: { conditions(): readonly ConditionCode[] },
+  own: GatewayConditions,
+): GatewayConditions {
+  const has: GatewayConditions['has'] = (code) => own.has(code) || main.conditions().includes(code)
+  return { ...own, has, all: () => GATEWAY_CONDITIONS.filter(has) }
 }
 
 /** Declares a gateway's metrics on `meter`, and returns their instruments. */

@@ -1,95 +1,129 @@
-/**
- * Creates the served head, and gives it access to the members. A standalone gateway chooses the head by
- * itself (`head/`), whereas the gateways of a group agree on it (`group/`).
- */
-import { type DecidedHead, isNodeHead } from '#ethereum/chain/block/decided-head.ts'
-import type { HeadMove } from '#ethereum/chain/block/head-move.ts'
+/** Starts a worker's view of the served head, and its exchange with the gateway's main thread (`main.ts`). */
 import { Listeners } from '#base/lib/listeners.ts'
 import type { Scope } from '#base/lib/scope.ts'
-import type { Link } from '#cluster/link/client.ts'
+import type { DecidedHead } from '#ethereum/chain/block/decided-head.ts'
+import type { HeadMove } from '#ethereum/chain/block/head-move.ts'
 import type { Environment, GatewaySettings } from './deps.ts'
-import { nodeReports } from './forward/node-reports.ts'
-import { GatewayGroup } from './group/gateway-group.ts'
-import { readHash } from './group/read-hash.ts'
-import { createHead, type Head, type HeadDeps } from './head/head.ts'
+import type { HeadDeps } from './head/chosen-head.ts'
+import { WorkerHead } from './head/worker-head.ts'
 import type { Members } from './members.ts'
-import { feedOf } from './routing/links.ts'
-import { isResponsive, statusDueMs } from './routing/members.ts'
-import { StatusPace } from './routing/status-pace.ts'
+import { type GroupLimits, REPORT_INTERVAL_MS } from './rate-limit/group-limits.ts'
+import type { Findings } from './self-check/findings.ts'
 import { NodeLoad } from './status/node-load.ts'
+import { type HeadTracking, trackHead } from './track-head.ts'
 
-/** A block that a node has is normally served within this time. */
-const HEALTHY_LAG_MS_MAX = 500
-const NONCE_BYTES = 4
+/** The shortest time between two messages to the main thread about the load, or about slow requests. */
+const MESSAGE_INTERVAL_MS = 100
+
+interface Deps extends Environment {
+  readonly members: Members
+  /** Returns the findings of the self-check, which is created after the head. */
+  readonly findings: () => Findings | undefined
+}
 
 /**
- * Starts the served head, and the control of how often the members send the status messages from which it is
- * derived. The returned `newHeads` reports each served head, and `feedMoves` the blocks that each head on the
- * served feed removes and adds. `load` estimates what the recent calls would cost a node if it had to serve
- * them.
+ * Creates the head. The returned `newHeads` reports each served head, and `feedMoves` the blocks that each head on
+ * the served feed removes and adds. `load` collects what the calls would cost a node if it had to serve them. Call
+ * `follow` once the listeners have been added, and pass the links' events to `events`.
  */
-export function startHead(
-  options: GatewaySettings,
-  deps: Environment & { readonly members: Members },
-  scope: Scope,
-) {
-  const { clock, random, sharing, usesGossip = false } = deps
-  const { links, masters, standIn, silentLoad } = deps.members
-
-  const isReplicaHealthy = (link: Link): boolean =>
-    link.lastStatus()?.status.phase === 'ready' && isResponsive(link, clock)
-  const statuses: StatusPace = new StatusPace({
-    clock,
-    links: () => [...links.all('replica'), ...links.all('master')],
-    isHealthy: () =>
-      head.isReady() &&
-      !isNodeHead(head.served()) &&
-      head.lagMs() < HEALTHY_LAG_MS_MAX &&
-      masters.refresh().every(({ state }) => state === 'ready') &&
-      links.all('replica').every(isReplicaHealthy),
-    // Once a replica has been asked for faster statuses, tell the head that its next one is due earlier.
-    onFast(link) {
-      if (link.member.role === 'replica' && link.lastStatus())
-        head.take({ kind: 'due', id: link.address, dueMs: statusDueMs(link) }, feedOf(link.member))
-    },
-  })
+export function startHead(options: GatewaySettings, deps: Deps, scope: Scope) {
+  const { main, findings, clock, usesGossip = false } = deps
+  const { links, masters, standIn, silentLoad, admit } = deps.members
 
   const newHeads = new Listeners<DecidedHead>()
   const feedMoves = new Listeners<HeadMove>()
-  const nonce = random.bytes(NONCE_BYTES).reduce((sum, byte) => sum * 256 + byte, 0)
   const load = new NodeLoad()
 
-  const headDeps = {
+  const tracking = trackHead({
+    head: () => head,
+    links,
+    masters,
+    excludes: (link) => findings()?.excludes(link) === true,
+    usesGossip,
+    clock,
+  })
+  const head: WorkerHead = new WorkerHead({
     ...deps,
     followNode: options.followNode as HeadDeps['followNode'],
-    nodes: (feed) => nodeReports({ links, clock, usesGossip }, feed),
-    load: () => load.sample(clock.nowMs()),
-    requestFeedEnd(address, requested) {
-      links.get(address)?.requestFeedEnd(requested)
-      // The head has asked the replica where the feed ends, and waits for its status, so speed up the
-      // statuses. Do so in a microtask, because `onFast` would otherwise re-enter the head's state machine in
-      // the middle of a step.
-      void Promise.resolve().then(() => statuses.speedUp())
-    },
+    nodes: tracking.nodes,
+    requestFeedEnd: tracking.requestFeedEnd,
     giveUp: (address) => silentLoad.abandon(links.get(address)),
     hasStandIn: () => standIn.isAvailable() || (deps.outside?.upstream.length ?? 0) > 0,
     learn: feedMoves.notify,
     moved: newHeads.notify,
-    hashAt: (address, at, number) =>
-      readHash({ replica: links.get(address), masters: masters.ordered() }, at, number),
-  } satisfies HeadDeps
+  })
+  scope.defer(() => head.close())
 
-  let group: GatewayGroup | undefined
-  if (sharing !== undefined) {
-    const { settings, control, hardState, secret = options.secret } = sharing
-    const pace = () => statuses.pace
-    group = new GatewayGroup(
-      { ...settings, id: options.id, secret },
-      { ...headDeps, pace, control, hardState },
-      scope,
-    )
+  let limits: GroupLimits | undefined
+  const readMemory = (): void => {
+    head.changed()
+    const identity = head.identity()
+    if (identity !== undefined) admit(identity)
   }
 
-  const head: Head = group ?? createHead(nonce, headDeps)
-  return { head, group, statuses, load, newHeads, feedMoves }
+  return {
+    head,
+    load,
+    newHeads,
+    feedMoves,
+    events: withReportsToMain(tracking.events, { ...deps, load }),
+    /** Reads the current head, and follows its changes from now on. */
+    follow(): void {
+      main.onMessage((message) => {
+        if (scope.signal.aborted) return
+        if (message.kind === 'changed') readMemory()
+        else limits?.receive(message)
+      })
+      readMemory()
+    },
+    /** Starts to report the usage of API keys to the group's coordinator, if there is a group. */
+    shareLimits(shared: GroupLimits): void {
+      if (head.group === undefined) return
+
+      limits = shared
+      scope.spawn('report the usage of API keys', async (signal) => {
+        for (;;) {
+          main.post(shared.report())
+          await clock.sleep(REPORT_INTERVAL_MS, signal)
+        }
+      })
+    },
+  }
+}
+
+/**
+ * Extends the handlers of the links' events, so that the main thread learns what only a worker sees: its load, its
+ * slow requests, and the replicas that it excludes. An idle worker sends nothing.
+ */
+function withReportsToMain(
+  events: HeadTracking['events'],
+  { main, load, findings, clock }: Deps & { readonly load: NodeLoad },
+): HeadTracking['events'] {
+  const sentMs = { load: -Infinity, slowRequest: -Infinity }
+  const isDue = (kind: keyof typeof sentMs): boolean => {
+    const nowMs = clock.nowMs()
+    if (nowMs < sentMs[kind] + MESSAGE_INTERVAL_MS) return false
+
+    sentMs[kind] = nowMs
+    return true
+  }
+  let excluded: readonly string[] = []
+
+  return {
+    ...events,
+    onWaiting(waitedMs) {
+      events.onWaiting(waitedMs)
+      if (isDue('slowRequest')) main.post({ kind: 'slowRequest', waitedMs })
+    },
+    onStatus(link, status) {
+      events.onStatus(link, status)
+
+      const workMs = isDue('load') ? load.takeWork() : 0
+      if (workMs > 0) main.post({ kind: 'load', workMs })
+
+      const names = findings()?.excluded() ?? []
+      if (names.join() !== excluded.join()) main.post({ kind: 'excluded', names })
+      excluded = names
+    },
+  }
 }

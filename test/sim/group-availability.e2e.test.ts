@@ -6,7 +6,7 @@ import type { Disk } from '#base/io/storage/disk.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { createWorld } from '#sim/world/world.ts'
 import { createDriver } from './runner/in-process.ts'
-import { GroupHarness, type HarnessGateway } from '#sim/head-switch/harness.ts'
+import { GroupHarness, boundHead, type HarnessGateway, isReady } from '#sim/head-switch/harness.ts'
 
 const drive = createDriver()
 const STEP_MS = 110
@@ -103,8 +103,7 @@ for (const roundTripMs of [0, 80, 160])
             })
             const victim = all[lost] as HarnessGateway
             const others = all.filter((gateway) => gateway !== victim)
-            const isClosed = ({ group, process }: HarnessGateway): boolean =>
-              group?.bind(process.incarnation()?.clock.nowMs() ?? 0, 0) === undefined
+            const isClosed = (gateway: HarnessGateway): boolean => boundHead(gateway) === undefined
             if (isSwitching) harness.produceBlock()
             while (isSwitching && !others.some(isClosed)) await pass(0.1 + roundTripMs / 20)
             cut(victim)
@@ -145,7 +144,7 @@ test('without the control store for a minute, no read fails and the head advance
   cutFromStore(all)
   await run(60_000)
   await assertServing(all, 10)
-  assert.ok(all.every(({ group }) => group?.isReady() && !group.status().isStoreReachable))
+  assert.ok(all.every((gateway) => isReady(gateway) && !gateway.group?.status().isStoreReachable))
 })
 
 test('without the control store, the group resumes after a pause of any gateway, and despite a broken path', async () => {
@@ -197,7 +196,7 @@ for (const gateways of [1, 2, 3])
         const others = all.filter((other) => other !== gateway)
         gateway.process[how]('is killed')
         await run(gateways === 3 ? 4_000 : 500, others)
-        for (const { group, process } of others) assert.ok(group?.isReady(), `${process.name} stays ready`)
+        for (const other of others) assert.ok(isReady(other), `${other.process.name} stays ready`)
         gateway.process.start()
         await run(3_000, others)
         await assertServing(all, how === 'stop' ? 10 : 6_000)

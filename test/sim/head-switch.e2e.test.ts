@@ -12,7 +12,7 @@ test('read leases keep the served head monotonic in the first seeds of each simu
 
 test('no interleaving of a single head switch moves the served head backwards, and none lets a new gateway start a term', async () => {
   assert.match(
-    await simulate('--scenario', 'head-switch-search', '--seeds', '2'),
+    await simulate('--scenario', 'head-switch-search', '--seeds', '3'),
     /all \d{4,} states are clean\n.*all \d{4,} states are clean/,
   )
 })

@@ -12,7 +12,7 @@ import { SimProcess } from '#sim/world/process.ts'
 import { createWorld } from '#sim/world/world.ts'
 import { createDriver } from './runner/in-process.ts'
 
-/** The files whose timers fire in an idle cluster, and how often each may wake one process in a second. */
+/** The files whose timers fire in an idle cluster, and how often each may wake one thread in a second. */
 const WAKE_UPS_MAX: Readonly<Record<string, number>> = {
   // Heartbeats, and the deadlines that they renew.
   'cluster/control/server/member/driver.ts': 31,
@@ -63,10 +63,11 @@ function findCaller(): { readonly file: string; readonly isTick: boolean } {
 
 test('an idle cluster runs only the listed timers', async () => {
   const { cluster, nowMs, run } = await startIdleCluster()
-  const counters = cluster.processes.map((process) => {
+  const threads = [...cluster.processes.map((process) => process.incarnation()), ...cluster.gatewayThreads.flat()]
+  const counters = threads.map((thread) => {
     const times = new Map<string, Set<number>>()
     const count = (file: string) => void times.set(file, (times.get(file) ?? new Set()).add(nowMs()))
-    const clock = process.incarnation()?.clock
+    const clock = thread?.clock
     assert.ok(clock)
     const { after, sleep, wallMs } = clock
     // Tasks share the timer of a tick, but each of them reads the wall clock to find it.

@@ -5,7 +5,7 @@
 export interface Clock {
   /** Wall-clock time in milliseconds since the Unix epoch. It may jump. */
   wallMs(): number
-  /** Monotonic time in fractional milliseconds from an arbitrary origin. */
+  /** Monotonic time in fractional milliseconds from an arbitrary origin, which the threads of a process share. */
   nowMs(): number
   /** Runs `callback` once after `delayMs`. */
   after(delayMs: number, callback: () => void): Timer

@@ -84,3 +84,9 @@ export const silent: Logger = {
   debug: () => {},
   with: () => silent,
 }
+
+/** Returns a logger that writes every line at debug level, for a component whose twin already logs the same events. */
+export function demoted(log: Logger): Logger {
+  const debug: Logger['debug'] = (message, fields) => log.debug(message, fields)
+  return { error: debug, warn: debug, info: debug, debug, with: (fields) => demoted(log.with(fields)) }
+}

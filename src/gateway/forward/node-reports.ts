@@ -4,7 +4,7 @@
  * (head/machine/follow-node.ts).
  */
 import { masterStatus } from './master-selector.ts'
-import type { NodeReports } from '#gateway/head/head.ts'
+import type { NodeReports } from '#gateway/head/chosen-head.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { MasterStatus } from '#cluster/link/codec/master-status.ts'
 import { feedOf, type Links } from '#gateway/routing/links.ts'

@@ -18,21 +18,14 @@ import {
   servedHead,
 } from '#gateway/head/machine/served-head.ts'
 import { type Entry, holdersOf, partOf } from '#gateway/head/machine/streams.ts'
-import { createFeedView, type FeedInput, type FeedView } from '#gateway/head/feed-view.ts'
+import { createFeedView, type FeedInput, type FeedView, type FeedViewDeps } from '#gateway/head/feed-view.ts'
 import type { ServableFeed } from './codec.ts'
-import type { HeadDeps } from '#gateway/head/head.ts'
+import type { FeedSummary } from './status.ts'
+import type { HeadDeps } from '#gateway/head/chosen-head.ts'
 import { FollowNode, type ReplicasView } from '#gateway/head/machine/follow-node.ts'
 
 /** Recent head moves kept per feed, so that subscribers can be notified after a switch to that feed. */
 const STANDBY_HEADS_MAX = 256
-
-export interface FeedSummary {
-  readonly feed: string
-  /** Number of the block that could be served from this feed. */
-  readonly head: number | null
-  /** Number of replicas that have that block. */
-  readonly replicas: number
-}
 
 /** Parses a name of the form `CLUSTER/GENERATION` or `CLUSTER/GENERATION@ID`. */
 export function parseFeedName(feed: string): { readonly cluster: string; readonly generation: number } {
@@ -40,7 +33,7 @@ export function parseFeedName(feed: string): { readonly cluster: string; readonl
   return { cluster: feed.slice(0, slash), generation: Number.parseInt(feed.slice(slash + 1), 10) }
 }
 
-type Deps = Omit<HeadDeps, 'moved'> & { readonly random: Random }
+type Deps = FeedViewDeps & Pick<HeadDeps, 'followNode'> & { readonly random: Random }
 
 /** What a feed without connected members offers. */
 const NO_REPLICAS = { head: undefined, hold: () => false, isDisputed: false }
@@ -92,6 +85,15 @@ export class Feeds {
     const state = this.#feeds.get(feed)?.view.state
     const head = state && headOf(state)
     return head && { ...head, feed, position: indexOf(switches, head.position) }
+  }
+
+  /** Returns the head that a standalone gateway would serve from the feed of `known`, which the group has reached. */
+  own(known: GroupHead | undefined): GroupHead | undefined {
+    if (known !== undefined) return this.ready(known.feed, switchesOf(known))
+
+    // No feed has been served yet, so take the oldest generation that has a head.
+    const first = this.summaries().find(({ head }) => head !== null)
+    return first && this.ready(first.feed, 0)
   }
 
   /**

@@ -17,19 +17,11 @@
  *
  * Invariant: at any moment, all gateways that may bind a new request bind it to the same head.
  */
-import { replicasHead } from '#gateway/head/machine/served-head.ts'
-import type { Burst } from '#ethereum/chain/block/head-context.ts'
 import { Ticker } from '#base/io/ticks.ts'
-import type { HeadMove } from '#ethereum/chain/block/head-move.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { GroupStore } from './store.ts'
 import type { Scope } from '#base/lib/scope.ts'
-import {
-  type DecidedHead,
-  fallsShortOf,
-  isNodeHead,
-  NO_ROLLBACKS,
-} from '#ethereum/chain/block/decided-head.ts'
+import { fallsShortOf, isNodeHead, NO_ROLLBACKS } from '#ethereum/chain/block/decided-head.ts'
 import { nameOf } from '#gateway/head/leases/authority.ts'
 import { nextAfter } from '#gateway/head/leases/coordinator.ts'
 import {
@@ -48,20 +40,20 @@ import {
   withinFeed,
 } from '#gateway/head/leases/messages.ts'
 import type { FeedInput } from '#gateway/head/feed-view.ts'
-import { bindTo, type Head, type HeadDeps, CurrentHead } from '#gateway/head/head.ts'
-import { createWaitQueue, type WaitQueue } from '#gateway/head/waits.ts'
-import { type GroupLimits, REPORT_INTERVAL_MS } from '#gateway/rate-limit/group-limits.ts'
+import { ChosenHead, type HeadChooser, type HeadDeps } from '#gateway/head/chosen-head.ts'
+import type { HeadState, SharedHead } from '#gateway/head/worker-messages.ts'
+import type { UsageReply, UsageReport } from '#gateway/rate-limit/group-limits.ts'
 import { type HardStateFile, randomIncarnation } from './hard-state.ts'
 import { LeaderElection } from './leader-election.ts'
-import { type FeedSummary, Feeds } from './feeds.ts'
+import { Feeds } from './feeds.ts'
 import type { FromCoordinator, FromGateway } from './codec.ts'
 import { CoordinatorRoute } from './coordinator-route.ts'
 import { CoordinatorTerm } from './coordinator-term.ts'
 import { type ConnectionEvents, GroupConnections, type GroupConnectionsDeps } from './connections.ts'
 import type { GroupSettings } from './options.ts'
-import { createLocalHead } from '#gateway/head/local-head.ts'
 import { ReadLease } from './read-lease.ts'
 import { shortenId } from './short-id.ts'
+import type { GroupStatus } from './status.ts'
 import type { Pace } from '#cluster/link/codec/link.ts'
 
 /** The longest `--id` that is used unchanged in the group's messages. */
@@ -75,58 +67,23 @@ export interface GatewayGroupDeps extends HeadDeps, GroupConnectionsDeps {
    */
   readonly pace?: () => Pace
   readonly hardState?: HardStateFile | undefined
+  /** Called with the coordinator's reply to `reportUsage`. */
+  readonly onUsage?: (reply: UsageReply) => void
 }
 
-/** The state of a gateway group, as one gateway reports it in `/status`. */
-export interface GroupStatus {
-  readonly name: string
-  /** The coordinator's `--id` and incarnation id. */
-  readonly coordinator: string | null
-  readonly isCoordinator: boolean
-  readonly term: number | null
-  /** The gateways whose promises the coordinator needs, and which may replace it. Named like `coordinator`. */
-  readonly voters: readonly string[]
-  readonly voterAddresses: readonly { readonly id: string; readonly address: string }[]
-  /** The voters whose promise the coordinator lacks. While there are any, it issues no leases. */
-  readonly missingPromises: readonly string[]
-  /** True if this gateway has obtained a read lease within the last lease duration. */
-  readonly hasLease: boolean
-  readonly noLeaseReason: string | null
-  /**
-   * False if the control store does not respond. If no gateway reaches it, the group serves only while all
-   * voters stay connected.
-   */
-  readonly isStoreReachable: boolean
-  /** The gateway through which this one reaches the coordinator. */
-  readonly relay: string | null
-  /** The longest round trip between the coordinator and another gateway, which the group's timers follow. */
-  readonly roundTripMs: number
-  /** The feed of the served head. */
-  readonly feed: string | null
-  readonly feeds: readonly FeedSummary[]
-}
+type MarkedHead = GroupHead & SharedHead
 
 /**
- * `isOwn` marks a head that the gateway has taken from its own replicas while it has no lease, as
- * `--consistency session` allows.
+ * A gateway's membership of its group. It runs in the main thread, takes part in leader election, and holds the
+ * read lease for all workers.
  */
-type MarkedHead = GroupHead & { readonly isOwn?: true }
-
-/**
- * Implements `Head` for a member of a gateway group: takes part in leader election, holds a read lease, and
- * binds requests to the leased head.
- */
-export class GatewayGroup implements Head {
-  readonly wait: WaitQueue['wait']
-  readonly watch: WaitQueue['watch']
+export class GatewayGroup implements HeadChooser {
   /** Resolves once the other gateways can connect. If they cannot, the scope fails instead. */
   readonly listening: Promise<void>
-  readonly local: ReturnType<typeof createLocalHead<GroupHead>>
 
   readonly #settings: GroupSettings
   readonly #deps: GatewayGroupDeps
-  readonly #waits: WaitQueue
-  readonly #current: CurrentHead<MarkedHead>
+  readonly #current: ChosenHead<MarkedHead>
   readonly #feeds: Feeds
   readonly #connections: GroupConnections
   readonly #route: CoordinatorRoute
@@ -152,7 +109,6 @@ export class GatewayGroup implements Head {
   /** Under `--consistency session`, the newest head of this gateway's own replicas that is saved on disk. */
   #savedOwn: GroupHead | undefined
 
-  #limits: GroupLimits | undefined
   #storeFailure: Fault | undefined
   #dialFailure: Fault | undefined
 
@@ -166,17 +122,8 @@ export class GatewayGroup implements Head {
     this.#deps = deps
     this.#ticker = new Ticker(deps.clock)
 
-    this.#waits = createWaitQueue(deps.clock, (untilMs) => this.#graceMs(untilMs))
-    this.wait = this.#waits.wait
-    this.watch = this.#waits.watch
-
-    this.#current = new CurrentHead(deps)
+    this.#current = new ChosenHead(deps)
     this.#feeds = new Feeds(deps, () => this.refresh())
-    this.local = createLocalHead(
-      () => this.#localHead(),
-      (head) => this.#feeds.holders(head),
-      deps.clock,
-    )
 
     this.#connections = new GroupConnections(settings, deps, this.#connectionEvents(), scope)
     this.#route = new CoordinatorRoute(settings, { clock: deps.clock, connections: this.#connections })
@@ -190,6 +137,7 @@ export class GatewayGroup implements Head {
         if (message.kind === 'report') this.#send({ ...message, high: message.high ?? this.#restored() })
         else this.#send(message)
       },
+      publish: deps.publish,
       suspended: () => this.#election?.lead?.suspended(),
     })
 
@@ -198,55 +146,30 @@ export class GatewayGroup implements Head {
     scope.spawn('take part in the gateway group', () => this.#run(scope, listening.resolve))
   }
 
-  bind(arrivedMs: number, minBlock: number, burst?: Burst): DecidedHead | undefined {
-    const { head } = this.#current
-    return bindTo(head?.isOwn ? head : this.#lease.bind(arrivedMs), minBlock, burst)
+  state(): HeadState {
+    const own = this.#current.head?.isOwn && this.#current.head
+    const group = {
+      leaseDurationMs: this.#settings.leaseDurationMs,
+      withoutLeaseMs: this.#withoutLeaseMs,
+      isCutOff: this.#isCutOff,
+      reached: this.#lease.head() ?? this.#lastKnown(),
+      latest: this.#latest(),
+      status: this.status(),
+    }
+    return own ? { head: own, group } : { head: this.#lease.head(), lease: this.#lease.shared(), group }
+  }
+
+  requestLease(arrivedMs: number): void {
+    this.#lease.requestFor(arrivedMs)
   }
 
   served(): GroupHead | undefined {
     return this.#current.head
   }
 
-  /**
-   * Returns a head that the group is known to have reached, even before the first lease. The replicas' head
-   * is no substitute, because the group may have stalled below their finalized block.
-   */
-  lastKnown(): GroupHead | undefined {
-    const known = this.#current.head ?? this.#election?.record?.floor
-    if (known !== undefined || !this.#isCutOff) return known
-
-    // Without a lease or a head record, fall back to the head that the previous incarnation saved.
-    const feeds = [...this.#feeds.summaries(), this.#deps.nodes()]
-    return feeds.map(({ feed }) => this.#deps.durableHead?.restored(feed)).find(Boolean)
-  }
-
-  holders(): readonly string[] {
-    return this.#current.holders
-  }
-
-  get outages(): Head['outages'] {
-    return this.#current.outages
-  }
-
-  isSwitching(endedMs: number): boolean {
-    return this.#graceMs(endedMs) > 0
-  }
-
-  withoutLeaseMs(): number {
-    return this.#withoutLeaseMs
-  }
-
   isReady(): boolean {
     const { head, holders } = this.#current
-    if (head === undefined || (this.#isCutOff && !head.isOwn)) return false
-
-    // If no replica has the served head, stay ready for one lease duration as long as replicas have some
-    // other head. A lease on a new head may arrive just before the replicas report that they have it.
-    const own = this.#own()
-    const wasOnReplicaRecently = this.#deps.clock.nowMs() < this.#onReplicaMs + this.#settings.leaseDurationMs
-    return (
-      holders.length > 0 || (wasOnReplicaRecently && own !== undefined && this.#feeds.holders(own).length > 0)
-    )
+    return holders.length > 0 && (!this.#isCutOff || head?.isOwn === true)
   }
 
   take(input: FeedInput, feed = ''): void {
@@ -259,18 +182,12 @@ export class GatewayGroup implements Head {
     this.#feeds.follow.observe(this.#deps.nodes(feed), head)
     this.#election?.lead?.propose()
 
-    if (this.#updateHead()) this.#waits.wake()
-    this.local.changed()
+    this.#updateHead()
     this.#wakeIfNeeded()
   }
 
   lagMs(): number {
     return this.#feeds.follow.lagMs()
-  }
-
-  takeMove(move: HeadMove, feed: string): void {
-    this.#feeds.keepMove(move, feed)
-    if (this.#current.head?.feed === feed) this.#learn(move, this.#current.head)
   }
 
   /**
@@ -305,15 +222,9 @@ export class GatewayGroup implements Head {
     }
   }
 
-  /** Starts to report the usage of API keys to the coordinator, until the scope closes. */
-  shareLimits(limits: GroupLimits, scope: Scope): void {
-    this.#limits = limits
-    scope.spawn('report the usage of API keys', async (signal) => {
-      for (;;) {
-        this.#send(limits.report())
-        await this.#deps.clock.sleep(REPORT_INTERVAL_MS, signal)
-      }
-    })
+  /** Sends the usage of API keys to the coordinator. */
+  reportUsage(report: UsageReport): void {
+    this.#send(report)
   }
 
   close(): void {
@@ -486,7 +397,7 @@ export class GatewayGroup implements Head {
 
   /** Handles a message that the coordinator has addressed to this gateway. */
   #receive(via: string, message: FromCoordinator['message']): void {
-    if (message.kind === 'usageReply') return this.#limits?.receive(message)
+    if (message.kind === 'usageReply') return this.#deps.onUsage?.(message)
 
     const election = this.#election
     if (election === undefined) return
@@ -553,7 +464,7 @@ export class GatewayGroup implements Head {
 
     if (this.#isCutOff) this.#updateCutOff()
     this.#updateHead()
-    this.#waits.wake()
+    this.#deps.publish()
   }
 
   #tick(): void {
@@ -575,6 +486,7 @@ export class GatewayGroup implements Head {
     const load = this.#election?.lead?.load() ?? this.#deps.load()
     this.#current.reportSource(this.#feeds.follow, this.#feeds.replicas(head?.feed ?? '', load))
     this.#reportMissingFeed(head)
+    this.#deps.publish()
   }
 
   /** Updates the condition for a served head that no replica has had for some time, although replicas are connected. */
@@ -688,24 +600,14 @@ export class GatewayGroup implements Head {
     return `${who} is waiting for its replicas to reach the end of the feed`
   }
 
-  /**
-   * Returns the head at which this gateway can read old blocks without a lease (`local-head.ts`). It prefers
-   * the current head of its own replicas to the group's last known head, because replicas soon prune the
-   * state of an old head.
-   */
-  #localHead(): GroupHead | undefined {
-    const groupHead = this.#lease.head() ?? this.lastKnown()
-    const own = this.#own()
-    if (groupHead === undefined) return undefined
+  /** Returns a head that the group is known to have reached, even before the first lease. */
+  #lastKnown(): GroupHead | undefined {
+    const known = this.#current.head ?? this.#election?.record?.floor
+    if (known !== undefined || !this.#isCutOff) return known
 
-    // The replicas may not have a head that came from a node, so use any head that they do have.
-    // `replicasHead` yields one even while the end of the feed is unknown.
-    if (isNodeHead(groupHead))
-      return own ?? this.#feeds.ready(groupHead.feed, switchesOf(groupHead), replicasHead) ?? groupHead
-
-    const isOwnNewer =
-      own !== undefined && isLater(own, groupHead) && own.finalized.number >= groupHead.finalized.number
-    return isOwnNewer ? own : groupHead
+    // Without a lease or a head record, fall back to the head that the previous incarnation saved.
+    const feeds = [...this.#feeds.summaries(), this.#deps.nodes()]
+    return feeds.map(({ feed }) => this.#deps.durableHead?.restored(feed)).find(Boolean)
   }
 
   /**
@@ -750,27 +652,21 @@ export class GatewayGroup implements Head {
     return feed === undefined ? undefined : this.#feeds.first(feed, floor)
   }
 
-  /**
-   * Updates the served head and the replicas that have it (its `holders`), and returns whether either has
-   * changed.
-   */
-  #updateHead(): boolean {
+  /** Updates the served head and the replicas that have it (its `holders`). */
+  #updateHead(): void {
     const before = this.#current.head
     const head = this.#settings.consistency === 'session' ? this.#headOfSession() : this.#lease.head()
-    if (head === undefined) return false
+    if (head === undefined) return
 
     // With the first head, schedule a check that the chain still has the finalized block that was served
     // earlier.
     if (before === undefined) this.#current.finality.expect(this.#restored() ?? this.#election?.record?.floor)
 
-    // At the start and after a feed switch, pass on the head moves that were buffered for this feed.
-    if (before === undefined || switchesOf(before) !== switchesOf(head))
-      for (const move of this.#feeds.moves(head.feed)) this.#learn(move, head)
-
     const holders = this.#feeds.holders(head)
     if (holders.length > 0) this.#onReplicaMs = this.#deps.clock.nowMs()
     this.#feeds.noteServed(holders)
-    return this.#current.set(head, holders)
+    this.#current.set(head, holders)
+    if (head !== before) this.#deps.publish()
   }
 
   /**
@@ -840,15 +736,15 @@ export class GatewayGroup implements Head {
     return !fallsShortOf(withinFeed(from), to, this.#feeds.rollbacksAt(to))
   }
 
+  /** Returns the latest head of the group that this gateway knows. */
+  #latest(): GroupHead | undefined {
+    const floor = this.#election?.record?.floor
+    return floor === undefined ? this.#current.head : latest(floor, this.#lease.head())
+  }
+
   /** Returns the head that this gateway would serve if it were standalone. */
   #own(): GroupHead | undefined {
-    const floor = this.#election?.record?.floor
-    const known = floor === undefined ? this.#current.head : latest(floor, this.#lease.head())
-    if (known !== undefined) return this.#feeds.ready(known.feed, switchesOf(known))
-
-    // No feed has been served yet, so take the oldest generation that has a head.
-    const first = this.#feeds.summaries().find(({ head }) => head !== null)
-    return first && this.#feeds.ready(first.feed, 0)
+    return this.#feeds.own(this.#latest())
   }
 
   /** Returns the head of `#own`, or undefined if it may not follow the leased head. */
@@ -899,33 +795,6 @@ export class GatewayGroup implements Head {
   /** Returns `own` if it may follow `served`, and otherwise `served`. */
   #nextAfter(served: GroupHead, own: GroupHead | undefined): GroupHead {
     return nextAfter(served, own, this.#feeds.rollbacksAt(own))
-  }
-
-  /**
-   * Returns by how much to extend a request's wait that ended at `untilMs`. A wait is extended while the
-   * coordinator is being replaced, or while a head switch waits for a lease to expire. It is extended by one
-   * tick at a time, and by `recoveryMs` in all.
-   */
-  #graceMs(untilMs: number): number {
-    const { tickMs, recoveryMs } = this.#route.times
-    const nowMs = this.#deps.clock.nowMs()
-    const own = this.#own()
-    const served = this.#current.head
-    if (this.#isCutOff || own === undefined || nowMs >= untilMs + recoveryMs) return 0
-
-    // A lease is about to arrive if none has yet, if one is being requested, or if the replicas have a later
-    // head to which the group can move.
-    const isHeadExpected =
-      served === undefined || this.#lease.isRequesting() || isLater(this.#nextAfter(served, own), served)
-    return isHeadExpected ? tickMs : 0
-  }
-
-  /**
-   * Passes on the blocks that a new head of the served feed removes and adds, with its feed position
-   * converted to an index.
-   */
-  #learn(move: HeadMove, served: GroupHead): void {
-    this.#deps.learn?.({ ...move, position: indexOf(switchesOf(served), move.position) })
   }
 }
 

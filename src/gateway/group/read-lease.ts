@@ -1,5 +1,5 @@
 /**
- * This gateway's read lease, which allows it to *bind* requests to the group's head, making that head their
+ * This gateway's read lease, which allows its workers to *bind* requests to the group's head, making that head their
  * `latest`. This file drives the lease's state machine (`head/leases/holder.ts`) and renews the lease in
  * time.
  *
@@ -23,17 +23,25 @@ import {
   type ToCoordinator,
   type ToHolder,
 } from '#gateway/head/leases/messages.ts'
+import type { SharedLease } from '#gateway/head/worker-messages.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { LeaseTimings } from './options.ts'
 
 /** A wall clock jump of this size may mean that the machine, and its monotonic clock, was suspended. */
 const JUMP_MS = 50
 
+/** Returns true if the wall clock's lead over the monotonic clock has grown so much that a lease cannot be trusted. */
+export function hasClockJumped(aheadBeforeMs: number, aheadMs: number): boolean {
+  return aheadMs > aheadBeforeMs + JUMP_MS
+}
+
 export interface ReadLeaseDeps {
   readonly clock: Clock
   readonly metrics: GatewayMetrics
   readonly times: () => LeaseTimings
   readonly send: (message: ToCoordinator) => void
+  /** Publishes the lease to the workers. It is called after each change, before any reply is sent (W2). */
+  readonly publish: () => void
   /** Called after a suspected suspend, when deadlines on the monotonic clock can no longer be trusted. */
   readonly suspended: () => void
 }
@@ -53,11 +61,12 @@ export class ReadLease {
   /** When the `close` message of the current head switch arrived. */
   #closedMs: number | undefined
   /** How far the wall clock was ahead of the monotonic clock at the last check. */
-  #wallAheadMs = Infinity
+  #wallAheadMs: number
   #hasLeft = false
 
   constructor(deps: ReadLeaseDeps) {
     this.#deps = deps
+    this.#wallAheadMs = deps.clock.wallMs() - deps.clock.nowMs()
   }
 
   /** Returns the head of the newest lease, even if that lease has expired. */
@@ -65,22 +74,18 @@ export class ReadLease {
     return this.#holder.head
   }
 
+  /** Returns the limits of the lease, for the workers. */
+  shared(): SharedLease {
+    const { untilMs } = this.#holder
+    return { untilMs: untilMs === -Infinity ? null : untilMs, wallAheadMs: Math.round(this.#wallAheadMs) }
+  }
+
   /**
-   * Returns the leased head, or requests a lease and returns undefined. Requests that arrive in the meantime
-   * share the next lease request.
+   * Requests a lease, unless the current one covers a request that arrived at this time. Requests that arrive while
+   * a lease request is outstanding share the next one.
    */
-  bind(arrivedMs: number): GroupHead | undefined {
-    // Check for a suspend first if the wall clock is further ahead of the monotonic one than it was at the
-    // last check.
-    if (this.#deps.clock.wallMs() - arrivedMs > this.#wallAheadMs + JUMP_MS) this.checkClock()
-
-    const head = bind(this.#holder, arrivedMs)
-    if (head !== undefined || this.#isRequesting) return head
-
-    // Send the lease request in a microtask, so that it also covers the other requests of this event loop turn.
-    this.#isRequesting = true
-    void Promise.resolve().then(() => this.request())
-    return undefined
+  requestFor(arrivedMs: number): void {
+    if (this.heldAt(arrivedMs) === undefined && !this.#isRequesting) this.request()
   }
 
   /** Returns the leased head if the lease lasted until after `atMs`, which may have passed. */
@@ -92,11 +97,6 @@ export class ReadLease {
   /** Returns an upper bound for the heads that an ended term has leased, if one is known. See `ceilingOf`. */
   ceiling(votingSince: Round): GroupHead | undefined {
     return ceilingOf(this.#holder, votingSince)
-  }
-
-  /** Returns true while a lease request is outstanding. */
-  isRequesting(): boolean {
-    return this.#isRequesting
   }
 
   /** Requests a lease, unless this gateway has left the group. */
@@ -116,12 +116,13 @@ export class ReadLease {
 
   /** Handles a message from the coordinator, and returns whether it fulfilled a lease request. */
   receive(message: ToHolder): boolean {
-    const { clock, metrics } = this.#deps
+    const { clock, metrics, publish } = this.#deps
     if (this.#hasLeft || compareRounds(message.round, this.#holder.round) < 0) return false
 
     this.checkClock()
     const nowMs = clock.nowMs()
     const reply = stepHolder(this.#holder, message, nowMs)
+    publish()
     if (reply !== undefined) this.#send(reply)
     if (message.kind === 'close') this.#closedMs ??= nowMs
 
@@ -157,13 +158,14 @@ export class ReadLease {
    * a resumed machine may be corrected late.
    */
   checkClock(): void {
-    const { clock, suspended } = this.#deps
+    const { clock, publish, suspended } = this.#deps
     const aheadMs = clock.wallMs() - clock.nowMs()
-    const hasJumped = aheadMs > this.#wallAheadMs + JUMP_MS
+    const hasJumped = hasClockJumped(this.#wallAheadMs, aheadMs)
     this.#wallAheadMs = aheadMs
     if (!hasJumped) return
 
     releaseLeases(this.#holder)
+    publish()
     suspended()
   }
 
@@ -171,6 +173,7 @@ export class ReadLease {
   leave(): void {
     this.#hasLeft = true
     releaseLeases(this.#holder)
+    this.#deps.publish()
     this.#deps.send({ kind: 'leave' })
   }
 

@@ -12,17 +12,18 @@ import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { createDisk } from '#base/io/node/disk/disk.ts'
 import { openScope } from '#base/lib/scope.ts'
 import { DurableHead } from './durable-head.ts'
-import { createHead, type Head } from './head.ts'
+import type { Head } from './head.ts'
 import { indexOf } from './leases/messages.ts'
 import { createGatewayMetrics, GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
 import { block, headAt } from '#gateway/testing/stub-replica.ts'
+import { createTestHead } from '#gateway/testing/test-head.ts'
 import { WITHOUT_NODES } from '#gateway/testing/without-nodes.ts'
 
 function rig(clock: Clock, log: Logger = silent, hashAt = WITHOUT_NODES.hashAt, durableHead?: DurableHead) {
   const givenUp: string[] = []
   const meter = createMeterRegistry()
   const metrics = createGatewayMetrics(meter)
-  const head: Head = createHead(1, {
+  const head: Head = createTestHead(1, {
     clock,
     log,
     metrics,
@@ -202,7 +203,7 @@ test('a gateway that restarts keeps its count of feed switches', async () => {
   const { head } = rig(clock, silent, undefined, await open())
   head.take(statusOf('r1', headAt(6)), feed)
   head.take({ kind: 'feedEnd', nonce: 1, next: 7 })
-  const served = await head.wait(head.served, clock.nowMs() + 1_000, scope.signal)
+  const served = await head.wait(() => head.served(), clock.nowMs() + 1_000, scope.signal)
   assert.deepEqual(served, { ...headAt(6), position: indexOf(2, 6) })
 })
 

@@ -78,7 +78,7 @@ export interface UsageReply {
 
 /**
  * The gateway's side of the protocol: it reports spending, and keeps a copy of the group's buckets. Each
- * process has one.
+ * worker has one.
  */
 export class GroupLimits {
   readonly #gateway: string
@@ -94,7 +94,7 @@ export class GroupLimits {
   /** The WebSockets at the other gateways, by account. */
   #sockets: ReadonlyMap<string, number> = new Map()
 
-  /** @param gateway the id of the whole gateway, even if this is only one of its processes */
+  /** @param gateway the id of the whole gateway, which all its workers share */
   constructor(gateway: string, clock: Clock) {
     this.#gateway = gateway
     this.#clock = clock
@@ -172,6 +172,37 @@ export class GroupLimits {
     this.#reply = { coordinator, sentMs, clockOffsetMs: nowMs - this.#clock.nowMs() }
     this.#sockets = new Map(sockets)
   }
+}
+
+/**
+ * Returns one report for several workers of a gateway.
+ *
+ * @param sockets the WebSockets of all its workers
+ */
+export function mergeReports(
+  newest: UsageReport,
+  earlier: readonly UsageReport[],
+  sockets: Entries,
+): UsageReport {
+  // Date the spending by its oldest part. Drop what cannot be dated on the same coordinator's clock.
+  const spending = [...earlier, newest].filter(({ spentMs }) => spentMs.length > 0)
+  const [first] = [...spending.toReversed(), newest, ...earlier].flatMap(({ since }) => since ?? [])
+  const dated = spending.filter(({ since }) => since?.coordinator === first?.coordinator)
+  const since = first && { ...first, ms: Math.min(first.ms, ...dated.flatMap((one) => one.since?.ms ?? [])) }
+
+  return {
+    ...newest,
+    since,
+    spentMs: largest(summed(dated.flatMap(({ spentMs }) => spentMs)), BUCKETS_BYTES_MAX),
+    sockets: largest(summed(sockets), SOCKETS_BYTES_MAX),
+  }
+}
+
+/** Adds up the values of each account, to the precision of a report. */
+function summed(entries: Entries): Entries {
+  const sums = new Map<string, number>()
+  for (const [id, value] of entries) sums.set(id, (sums.get(id) ?? 0) + value)
+  return [...sums].map(([id, sum]) => [id, Math.round(sum * 1_000) / 1_000])
 }
 
 /** The coordinator's record of one process that reports to it. */

@@ -7,8 +7,7 @@ import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { ResponseCache } from '#gateway/cache/cache.ts'
 import type { Environment, GatewaySettings } from '#gateway/deps.ts'
 import { NodeHead } from '#gateway/forward/node-head.ts'
-import type { GatewayGroup } from '#gateway/group/gateway-group.ts'
-import type { Head } from '#gateway/head/head.ts'
+import type { GroupView, Head } from '#gateway/head/head.ts'
 import type { Members } from '#gateway/members.ts'
 import type { Reads } from '#gateway/reads.ts'
 import type { BatchDeps } from './batch-execution.ts'
@@ -22,7 +21,7 @@ interface Deps
     Pick<BatchDeps, 'filters' | 'transactions' | 'devNodeOverride' | 'findings' | 'syncStatus'> {
   readonly members: Members
   readonly head: Head
-  readonly group: GatewayGroup | undefined
+  readonly group: GroupView | undefined
   readonly reads: Reads
 }
 

@@ -5,7 +5,7 @@
  */
 import type { Environment, GatewaySettings } from '#gateway/deps.ts'
 import { denialOf } from '#gateway/calls/policy.ts'
-import type { GatewayGroup } from '#gateway/group/gateway-group.ts'
+import type { GroupView, HeadView } from '#gateway/head/head.ts'
 import type { Members } from '#gateway/members.ts'
 import type { Reads } from '#gateway/reads.ts'
 import { Admission } from './admission.ts'
@@ -50,7 +50,8 @@ export interface Handlers {
 
 interface Deps extends Environment, Pick<RpcHandlerDeps, 'dispatcher' | 'pins' | 'freshStatus' | 'shutdown'> {
   readonly members: Members
-  readonly group: GatewayGroup | undefined
+  readonly head: HeadView
+  readonly group: GroupView | undefined
   readonly load: NodeLoad
   readonly reads: Reads
   readonly subscriptions: Subscriptions
@@ -111,18 +112,24 @@ export function createHandlers(options: GatewaySettings, deps: Deps) {
   })
 
   /**
-   * Waits until the gateway may serve a head, which takes a read lease, and returns false if that does not
-   * happen in time.
+   * Brings this worker to the head that other workers and gateways may have served. In a group that takes a read
+   * lease, and the result is false if none arrives in time.
    */
-  const isCurrent = async (signal: AbortSignal): Promise<boolean> =>
-    (await served.router.head(0, { signal }, clock.nowMs() + options.requestTimeMaxMs)) !== undefined
+  const isCurrent = async (signal: AbortSignal): Promise<boolean> => {
+    const nowMs = clock.nowMs()
+    if (deps.group !== undefined)
+      return (await served.router.head(0, { signal }, nowMs + options.requestTimeMaxMs)) !== undefined
+
+    deps.head.bind(nowMs, 0)
+    return true
+  }
 
   const handlers: Handlers = {
     handle: logErrors(rpcHandler.http, log),
     sockets: {
       ...deps.subscriptions.sockets,
       budget: deps.budget,
-      isCurrent: deps.group && isCurrent,
+      isCurrent,
       handle: rpcHandler.socket,
       settings,
       rewrite,

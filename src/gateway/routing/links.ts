@@ -11,6 +11,7 @@
  * rejected, because their feed positions are meaningless here. Only the gateways of a group accept several
  * feeds of one chain.
  */
+import { orAborted } from '#base/lib/abort.ts'
 import type { BufferPool } from '#base/lib/buffer-pool.ts'
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import { createLink, type Link, type LinkEvents, linkTarget } from '#cluster/link/client.ts'
@@ -72,6 +73,8 @@ export interface LinksDeps extends DialDeps {
    * Set in a worker process: the identity of the first member that connected to any worker of this gateway.
    */
   readonly chain?: SharedChoice<Identity> | undefined
+  /** Set in a worker: the identity that its main thread chooses. No stream connects before that. */
+  readonly identity?: Promise<Identity>
 }
 
 /** One stream that the gateway keeps connected. */
@@ -107,6 +110,8 @@ export class Links {
   readonly #lastLinks = new Map<string, Link>()
 
   #identity: Identity | undefined
+  /** The value of `LinksDeps.identity`. */
+  #chosen: Identity | undefined
   #events!: LinksEvents
 
   constructor(options: LinksOptions, deps: LinksDeps, scope: Scope) {
@@ -214,11 +219,13 @@ export class Links {
   }
 
   /** Connects a stream, and reconnects it until it is removed. Each kind of failure is logged only once in a row. */
-  #keepConnected(stream: Stream, signal: AbortSignal): Promise<void> {
+  async #keepConnected(stream: Stream, signal: AbortSignal): Promise<void> {
     const { role, address, left } = stream
     const { gateway: name, secret } = this.#options
-    const { log } = this.#deps
+    const { identity, log } = this.#deps
     let logged: string | undefined
+
+    if (identity !== undefined) this.#chosen ??= await orAborted(identity, signal)
 
     return keepConnected(
       () => {
@@ -317,7 +324,7 @@ export class Links {
    * @throws Fault gateway/foreign-member if the member does not match the others
    */
   #accept(link: Link, { role, left }: Stream): void {
-    const ours = this.#identity ?? this.#firstMember(link.member)
+    const ours = this.#identity ?? this.#chosen ?? this.#firstMember(link.member)
     const reason =
       foreign(link.member, ours, role) ?? (this.#isOneFeed ? otherFeed(link.member, ours) : undefined)
     if (reason !== undefined)

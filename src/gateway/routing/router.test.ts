@@ -3,7 +3,7 @@ import { mock, test } from 'node:test'
 import '#test/support/wasm.ts'
 import type { CallRouteDeps } from '#gateway/forward/call-route.ts'
 import { InternalReader } from '#gateway/forward/internal-reads.ts'
-import { createHead } from '#gateway/head/head.ts'
+import { createTestHead } from '#gateway/testing/test-head.ts'
 import { createGatewayMetrics, GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
 import { createTestForwarder } from '#gateway/testing/forwarder.ts'
 import { SECRET, block, echoHead, headAt, startStubReplica } from '#gateway/testing/stub-replica.ts'
@@ -55,7 +55,7 @@ async function rig(
       ),
     ),
   )
-  const head = createHead(1, {
+  const head = createTestHead(1, {
     clock,
     log: silent,
     metrics,

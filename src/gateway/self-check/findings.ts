@@ -1,5 +1,5 @@
 /**
- * The *findings* of the self-check, as one process of a gateway knows them, and their effect on routing. One gateway
+ * The *findings* of the self-check, as one worker of a gateway knows them, and their effect on routing. One gateway
  * makes them (self-check.ts), and all learn of them through the masters (cluster/link/findings/).
  *
  * - If no replica agrees with the nodes, the calls that a finding *covers* go to a node, and never to a replica.
@@ -97,6 +97,11 @@ export class Findings {
   /** Returns true if a replica must get no requests from callers. */
   excludes({ member }: Link): boolean {
     return member.role === 'replica' && this.#excluded.has(member.name)
+  }
+
+  /** Returns the names of the replicas that `excludes` keeps from callers. */
+  excluded(): string[] {
+    return [...this.#excluded]
   }
 
   /** Follows a change of the members. Call it after a member has sent a status or was lost. */

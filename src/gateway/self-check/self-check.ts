@@ -2,7 +2,7 @@
  * The self-check: compares the replicas' answers with those of the nodes, so that gateways stop serving what differs.
  *
  * Each method and tracer has a few *examples*, which are templates of calls, and a *sample* is an example
- * filled with values from the chain. One gateway of a group goes through all examples in *rounds*, one call
+ * filled with values from the chain. One worker of one gateway of a group goes through all examples in *rounds*, one call
  * at a time. A round starts over, at a faster pace, when a node has a new version or fork.
  *
  * A mismatch becomes a *finding* (findings.ts) once it has recurred after a pause, and lasts until its rechecks
@@ -12,7 +12,7 @@
 import { allowsUnbounded, forwardingError } from '#gateway/calls/policy.ts'
 import type { MasterSelector } from '#gateway/forward/master-selector.ts'
 import { isListed, mayBeUnbounded, type MethodLists } from '#gateway/forward/prefer-node.ts'
-import type { GatewayGroup } from '#gateway/group/gateway-group.ts'
+import type { GroupView } from '#gateway/head/head.ts'
 import { clientOf } from '#gateway/routing/members.ts'
 import type { Logger } from '#base/io/logger.ts'
 import { messageOf } from '#base/lib/fault.ts'
@@ -67,7 +67,8 @@ type Deps = Omit<ComparisonDeps, 'prng' | 'recurrence'> &
   DialDeps & {
     readonly methodLists?: (() => MethodLists) | undefined
     readonly options: ForwardLists & { readonly id: string; readonly secret: string | undefined }
-    readonly group: Pick<GatewayGroup, 'status'> | undefined
+    readonly group: GroupView | undefined
+    readonly worker?: { readonly isFirst: boolean } | undefined
     /** Returns true while the process is short of memory. No checks run meanwhile. */
     readonly isLowOnMemory: () => boolean
     readonly masters: Pick<MasterSelector, 'current'>
@@ -128,12 +129,12 @@ class SelfCheck {
   }
 
   async #run(signal: AbortSignal): Promise<void> {
-    const { clock, head, masters, group, isLowOnMemory } = this.#deps
+    const { clock, head, masters, group, worker, isLowOnMemory } = this.#deps
 
     for (let pauseMs = PAUSE_MS.idle; ;) {
       await clock.sleep(pauseMs, signal)
 
-      const isResponsible = group?.status().isCoordinator ?? true
+      const isResponsible = worker?.isFirst !== false && (group?.status().isCoordinator ?? true)
       const nodes = isResponsible && !isLowOnMemory() && head.holders().length > 0 ? masters.current() : []
       const hasWork = nodes.length > 0 && EXAMPLES.some((example) => this.#isCheckable(example, nodes))
       pauseMs = hasWork ? await this.#step(nodes, signal) : PAUSE_MS.idle

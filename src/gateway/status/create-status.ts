@@ -1,8 +1,9 @@
 /** Assembles the parts that report on a gateway: the freshness of its head, its health and its status. */
 import { FreshnessChecker, type FreshnessCheckerDeps, type MaxLag } from '#gateway/group/freshness.ts'
-import type { GatewayGroup } from '#gateway/group/gateway-group.ts'
+import type { GroupView } from '#gateway/head/head.ts'
 import type { GroupHead } from '#gateway/head/leases/messages.ts'
 import { feedOf, type Identity, type Links } from '#gateway/routing/links.ts'
+import type { FeedHead } from '#gateway/routing/members.ts'
 import { Health, type HealthDeps } from './health.ts'
 import type { StatusTimestamps } from './status-timestamps.ts'
 import { describeGateway, type GatewayStatus, type StatusInputs } from './status.ts'
@@ -10,7 +11,7 @@ import { describeGateway, type GatewayStatus, type StatusInputs } from './status
 interface Deps
   extends Pick<HealthDeps, 'standIn' | 'conditions' | 'clock'>,
     Pick<FreshnessCheckerDeps, 'head' | 'request'> {
-  readonly group: GatewayGroup | undefined
+  readonly group: GroupView | undefined
   readonly links: Links
   readonly times: StatusTimestamps
   /** Returns true while the process is short of memory. */
@@ -46,12 +47,14 @@ export function createStatus(
   })
 
   const describe = (traffic: StatusInputs['traffic']): GatewayStatus => {
-    const feed = group?.served()?.feed
+    const readiness = health.describe()
+    const groupStatus = group?.status()
+    const feed = (head.served() as FeedHead | undefined)?.feed
     return describeGateway({
       id,
-      ...health.describe(),
+      ...readiness,
       links: feed === undefined ? links : links.within(feed),
-      group: group?.status(),
+      group: groupStatus,
       served: head.served(),
       syncing: health.syncStatus(),
       times,

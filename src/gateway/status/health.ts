@@ -186,6 +186,7 @@ export class Health {
   /** Returns why neither a replica nor a node can serve reads at the head, or undefined if one can. */
   #whyUnableToServe(): string | undefined {
     const { head, links, standIn, pins, conditions } = this.#deps
+    const isOnReplica = head.isReady() // also reads the newest head
     const served = head.served()
     const identity = links.identity()
 
@@ -196,7 +197,7 @@ export class Health {
 
     // Check whether a replica can serve the head. That takes a read lease, unless the gateway has taken the
     // head from its own replicas (`isOwn`), as `--consistency session` allows.
-    if (head.isReady()) return undefined
+    if (isOnReplica) return undefined
     if (conditions.has('gateway/no-lease') && !('isOwn' in served))
       return `this gateway has no read lease from the coordinator of its group: it serves only blocks up to finalized block ${served.finalized.number}, by number or hash`
 

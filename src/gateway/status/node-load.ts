@@ -29,11 +29,22 @@ export class NodeLoad {
     this.#workMs += Math.max(NODE_MS[costClass], costClass === 'light' ? 0 : replicaMs)
   }
 
+  /** Returns the estimated node time of the calls since the last call. A worker sends it to the main thread. */
+  takeWork(): number {
+    const workMs = this.#workMs
+    this.#workMs = 0
+    return workMs
+  }
+
+  /** Adds the result of a worker's `takeWork`. */
+  addWork(workMs: number): void {
+    this.#workMs += workMs
+  }
+
   /** Returns the mean number of calls that would be in flight (Little's law). Call it at least once a second. */
   sample(nowMs: number): number {
     const elapsedMs = nowMs - (this.#sampledMs ?? nowMs)
-    this.#average = this.#average * Math.exp(-elapsedMs / WINDOW_MS) + this.#workMs / WINDOW_MS
-    this.#workMs = 0
+    this.#average = this.#average * Math.exp(-elapsedMs / WINDOW_MS) + this.takeWork() / WINDOW_MS
     this.#sampledMs = nowMs
     return this.#average
   }

@@ -1,5 +1,5 @@
 /** The dependencies of a served head whose gateway has no masters. */
-import type { HeadDeps } from '#gateway/head/head.ts'
+import type { HeadDeps } from '#gateway/head/chosen-head.ts'
 
 export const WITHOUT_NODES: Pick<HeadDeps, 'followNode' | 'nodes' | 'load' | 'hashAt'> = {
   followNode: 'auto',

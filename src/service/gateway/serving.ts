@@ -5,7 +5,7 @@
 import type { ProcessPort } from '#service/runtime/ports/port.ts'
 import type { Runtime } from '#service/runtime/runtime.ts'
 import { tracerFor } from '#service/runtime/telemetry/traces.ts'
-import type { GatewayDeps } from '#gateway/deps.ts'
+import type { GatewayDeps, GatewayMainDeps } from '#gateway/deps.ts'
 import { type Gateway, startGateway } from '#gateway/gateway.ts'
 import type { UsageCounts } from '#gateway/routing/usage-sampler.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
@@ -63,9 +63,10 @@ export async function startGatewayIn(
   runtime: Runtime,
   values: GatewayValues,
   deps: MemberSources &
-    Pick<GatewayDeps, 'sharing' | 'worker' | 'durableHead'> &
+    Pick<GatewayMainDeps, 'sharing' | 'durableHead'> &
+    Pick<GatewayDeps, 'worker'> &
     Partial<Pick<GatewayDeps, 'meter'>>,
-): Promise<Gateway> {
+): Promise<ReturnType<typeof startGateway>> {
   const { log, clock, meter, random, transport, peers, secret, scope } = runtime
   const outside = openExternalEndpoints(values, scope)
 
