@@ -93,7 +93,8 @@ export interface ClusterOptions {
   /** Which masters of an attached cluster keep a local store. */
   readonly localStores: readonly boolean[]
   readonly gateways: number
-  readonly gatewayWorkers: number
+  /** Default: 1. */
+  readonly gatewayWorkers?: number
   readonly masters: number
   readonly replicas: number
   readonly heartbeatMs: number
@@ -150,7 +151,7 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
   const running: Gateway[] = []
   const gatewayThreads: (readonly SimThread[])[] = []
   const store = new SimStore(world)
-  const { isProduction } = options
+  const { isProduction, gatewayWorkers = 1 } = options
   const control = createControlStore(isProduction ? options.gateways : 0, world, network)
   const sharedStore = options.gateways > 1 ? store : undefined
   const gateways = times(
@@ -162,7 +163,7 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
         gatewayProgram({
           replicas: replicas.map(({ process }) => process.name),
           masters: masters.map(({ process }) => process.name),
-          workers: options.gatewayWorkers,
+          workers: gatewayWorkers,
           world,
           network,
           requestTimeMaxMs: options.requestTimeMaxMs,
@@ -189,7 +190,7 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
   return {
     feed,
     gateways,
-    gatewayWorkers: options.gatewayWorkers,
+    gatewayWorkers,
     gatewayThreads,
     store,
     control,

@@ -49,10 +49,17 @@ export function published({ copies, sequence }: SharedMemory): Copy {
 }
 
 /** Schedules the main thread's steps after it has applied a message: the write, and then the reply (W2). */
-export function beginWrite(memory: SharedMemory, reply: Reply | undefined, fault?: PlantedFault): SharedMemory {
+export function beginWrite(
+  memory: SharedMemory,
+  reply: Reply | undefined,
+  fault?: PlantedFault,
+): SharedMemory {
   const write = ['untilMs', 'head', 'sequence'] as const
   const replies = reply === undefined ? [] : [reply]
-  return { ...memory, steps: fault === 'repliesBeforeWrite' ? [...replies, ...write] : [...write, ...replies] }
+  return {
+    ...memory,
+    steps: fault === 'repliesBeforeWrite' ? [...replies, ...write] : [...write, ...replies],
+  }
 }
 
 /** Takes the main thread's next step, and returns the reply if that step sends it. */
@@ -87,5 +94,7 @@ export function stepWorker(memory: SharedMemory, fault?: PlantedFault): [SharedM
 
   const done = { ...memory, read: undefined }
   const isStale = head !== undefined && arrivedMs < untilMs && head.head.number < before
-  return isStale ? [done, `a worker serves block ${head.head.number}, after block ${before} was served`] : [done]
+  return isStale
+    ? [done, `a worker serves block ${head.head.number}, after block ${before} was served`]
+    : [done]
 }

@@ -37,7 +37,16 @@ import {
   type ToCoordinator,
   type ToHolder,
 } from '#gateway/head/leases/messages.ts'
-import { beginRead, beginWrite, createMemory, type PlantedFault, published, type SharedMemory, stepMain, stepWorker } from './memory-model.ts'
+import {
+  beginRead,
+  beginWrite,
+  createMemory,
+  type PlantedFault,
+  published,
+  type SharedMemory,
+  stepMain,
+  stepWorker,
+} from './memory-model.ts'
 import type { Action as AnyAction, Spec } from './spec.ts'
 
 /** Gateway clocks run at the slowest rate that the protocol allows. */
@@ -118,7 +127,10 @@ export function headSwitchSpec(bounds: Bounds): Spec<Model> {
     actions: (model) => actionsOf(model, bounds),
     act: (model, action) => act(model, action, bounds),
     // The random walks cover the effects of past coordinators.
-    essence: ({ messages, violation: _violation, ...model }) => [{ ...model, terms: model.terms.at(-1) }, messages],
+    essence: ({ messages, violation: _violation, ...model }) => [
+      { ...model, terms: model.terms.at(-1) },
+      messages,
+    ],
     terms: (model) => model.terms.length,
   }
 }
@@ -178,7 +190,9 @@ function act(model: Model, { apply }: Action, bounds: Bounds): string | undefine
   if (violation !== undefined) return violation
 
   // With threads, a gateway serves what its main thread has published.
-  const holders = model.holders.map((holder, i) => (i === 0 && memory ? { ...holder, ...published(memory) } : holder))
+  const holders = model.holders.map((holder, i) =>
+    i === 0 && memory ? { ...holder, ...published(memory) } : holder,
+  )
   messages.length = Math.min(messages.length, bounds.inFlight)
   served[nowOf(model)] = Math.max(...served, ...holders.map(({ head }) => head?.head.number ?? 0))
   for (const [gateway, holder] of holders.entries())

@@ -184,7 +184,7 @@ export function startGatewayWorker(
     responses,
     devNodeOverride,
     findings,
-    pending: subscriptions.pending,
+    subscriptions,
   })
   heads.follow()
   scope.spawn('check health', (signal) => health.run(signal))

@@ -18,8 +18,6 @@ import { GROUP_SETTINGS, LIMITS, requestOf, rpc } from './testing/harness.ts'
 import { createMemoryStore } from './group/memory-store.ts'
 import { headAt, SECRET, startStubReplica } from './testing/stub-replica.ts'
 
-
-
 const SETTINGS = { ...GATEWAY_DEFAULTS, ...LIMITS, id: 'g', secret: SECRET }
 const READ = rpc('eth_getBalance', [`0x${'11'.repeat(20)}`, 'latest'])
 
@@ -29,7 +27,14 @@ async function openGateway({ isInGroup }: { readonly isInGroup: boolean }) {
   const scope = openScope('test')
   const replica = await startStubReplica({ address: 'r:1', at: headAt(5) }, { transport, clock })
   const directory = createDirectory({ replica: ['r:1'], master: [] })
-  const deps = { clock, transport, directory, random: createPrng(1), log: silent, meter: createMeterRegistry() }
+  const deps = {
+    clock,
+    transport,
+    directory,
+    random: createPrng(1),
+    log: silent,
+    meter: createMeterRegistry(),
+  }
 
   const sharing = { settings: { ...GROUP_SETTINGS, listen: 'g:1' }, control: createMemoryStore() }
   const main = startGatewayMain(SETTINGS, { ...deps, sharing: isInGroup ? sharing : undefined }, scope)
@@ -66,7 +71,10 @@ async function openGateway({ isInGroup }: { readonly isInGroup: boolean }) {
   }
 }
 
-for (const [kind, isInGroup] of [['a standalone gateway', false], ['a member of a group', true]] as const) {
+for (const [kind, isInGroup] of [
+  ['a standalone gateway', false],
+  ['a member of a group', true],
+] as const) {
   test(`${kind} moves its head without a worker, which then serves the new one`, async () => {
     await using gateway = await openGateway({ isInGroup })
     const [quick, deaf] = gateway.workers

@@ -8,7 +8,7 @@ import type { Head } from './head/head.ts'
 import type { Members } from './members.ts'
 import { feedOf } from './routing/links.ts'
 import type { Findings } from './self-check/findings.ts'
-import type { Pending } from './subscriptions/pending.ts'
+import type { Subscriptions } from './subscriptions/subscriptions.ts'
 import type { HeadTracking } from './track-head.ts'
 
 interface Deps {
@@ -17,7 +17,7 @@ interface Deps {
   readonly responses: Responses
   readonly devNodeOverride: DevNodeOverride
   readonly findings: Findings | undefined
-  readonly pending: Pending
+  readonly subscriptions: Pick<Subscriptions, 'pending' | 'onMasterStatus'>
 }
 
 /**
@@ -26,7 +26,8 @@ interface Deps {
  */
 export function followMembers(members: Members, deps: Deps): void {
   const { links, masters, standIn, coverage, endpointSettings, times, publicCondition } = members
-  const { head, headEvents, responses, devNodeOverride, findings, pending } = deps
+  const { head, headEvents, responses, devNodeOverride, findings } = deps
+  const { pending, onMasterStatus } = deps.subscriptions
 
   links.connect({
     ...headEvents,
@@ -46,6 +47,7 @@ export function followMembers(members: Members, deps: Deps): void {
         publicCondition.update(link.address, status.conditions)
       } else {
         pending.linked(link)
+        onMasterStatus(link)
       }
 
       headEvents.onStatus(link, status)

@@ -63,7 +63,10 @@ function findCaller(): { readonly file: string; readonly isTick: boolean } {
 
 test('an idle cluster runs only the listed timers', async () => {
   const { cluster, nowMs, run } = await startIdleCluster()
-  const threads = [...cluster.processes.map((process) => process.incarnation()), ...cluster.gatewayThreads.flat()]
+  const threads = [
+    ...cluster.processes.map((process) => process.incarnation()),
+    ...cluster.gatewayThreads.flat(),
+  ]
   const counters = threads.map((thread) => {
     const times = new Map<string, Set<number>>()
     const count = (file: string) => void times.set(file, (times.get(file) ?? new Set()).add(nowMs()))

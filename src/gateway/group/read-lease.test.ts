@@ -10,7 +10,10 @@ import { ReadLease } from './read-lease.ts'
 const HEAD = { ...headAt(5), feed: 'a/1' }
 
 for (const [how, end] of [
-  ['confirms a close', (lease) => lease.receive({ kind: 'close', round: { term: 1, step: 1 }, target: HEAD })],
+  [
+    'confirms a close',
+    (lease) => lease.receive({ kind: 'close', round: { term: 1, step: 1 }, target: HEAD }),
+  ],
   ['leaves its group', (lease) => lease.leave()],
 ] satisfies [string, (lease: ReadLease) => unknown][])
   test(`a gateway publishes the end of its lease before it ${how}`, () => {

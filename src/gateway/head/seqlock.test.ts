@@ -11,11 +11,11 @@ function valueOf(n: number): string {
   return String(n).repeat(3 + ((5 * n) % 7))
 }
 
-test('a reader gets a whole value that is at least as new as its read, however it interleaves with the writer', () => {
+test('a reader gets a whole value that is at least as new as its read, however it interleaves with the writer', async () => {
   const { load, store } = Atomics
   const schedules = fc.array(fc.nat(8), { minLength: 4, maxLength: 60 })
 
-  fc.assert(
+  await fc.assert(
     fc.property(schedules, (schedule) => {
       // Record the stores of five writes, without their effect.
       const writer = new SeqlockWriter(valueOf(0), 16)

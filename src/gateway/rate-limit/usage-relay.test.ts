@@ -9,7 +9,15 @@ function rig() {
   const sent: UsageReport[] = []
   const relay = new UsageRelay(clock, (report) => sent.push(report))
   const report = (worker: object, fields: Partial<UsageReport>): void =>
-    relay.add(worker, { kind: 'usage', gateway: 'g', sentMs: 0, since: undefined, spentMs: [], sockets: [], ...fields })
+    relay.add(worker, {
+      kind: 'usage',
+      gateway: 'g',
+      sentMs: 0,
+      since: undefined,
+      spentMs: [],
+      sockets: [],
+      ...fields,
+    })
   return { clock, sent, relay, report, first: {}, second: {} }
 }
 
@@ -21,11 +29,20 @@ test("the workers' spending is added up, and dated by its oldest part", async ()
   report(second, { since: since(5), spentMs: [['a', 10]] })
   report(second, { since: since(2, 'former'), spentMs: [['a', 100]] })
   await clock.advance(100)
-  report(first, { since: since(7), spentMs: [['a', 1], ['b', 2]] })
+  report(first, {
+    since: since(7),
+    spentMs: [
+      ['a', 1],
+      ['b', 2],
+    ],
+  })
 
   assert.deepEqual(
     sent.map(({ since, spentMs }) => [since?.ms, Object.fromEntries(spentMs)]),
-    [[1, {}], [5, { a: 11, b: 2 }]],
+    [
+      [1, {}],
+      [5, { a: 11, b: 2 }],
+    ],
   )
   assert.equal(sent[1]?.sentMs, clock.nowMs())
 })
@@ -39,5 +56,8 @@ test("a worker's WebSockets count until it reports again or exits", async () => 
     report(first, { sockets: [['a', 1]] })
   }
 
-  assert.deepEqual(sent.map(({ sockets }) => sockets[0]?.[1]), [2, 3, 3, 1])
+  assert.deepEqual(
+    sent.map(({ sockets }) => sockets[0]?.[1]),
+    [2, 3, 3, 1],
+  )
 })

@@ -17,6 +17,7 @@ import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { Meter } from '#base/io/meter.ts'
 import type { Scope } from '#base/lib/scope.ts'
+import type { Link } from '#cluster/link/client.ts'
 import type { ForwardLists } from '#ethereum/rpc/pass-through/table.ts'
 import { createChainEvents } from '#ethereum/rpc/subscriptions/chain-events.ts'
 import { createEventMetrics } from '#ethereum/rpc/subscriptions/metrics.ts'
@@ -24,6 +25,9 @@ import { createClientSubscriptions } from './client-subscriptions.ts'
 import { createPendingTransactionFetcher } from './full-transactions.ts'
 import { createPendingEvents } from './pending-events.ts'
 import { createPending } from './pending.ts'
+
+/** A worker may read a head from shared memory before its own links have delivered the blocks that lead to it. */
+const MOVE_DELAY_MS = 20
 
 interface Deps {
   readonly options: ForwardLists & { readonly requestTimeMaxMs: number }
@@ -58,12 +62,26 @@ export function startSubscriptions(deps: Deps, scope: Scope) {
   let served: DecidedHead | undefined
   const isStateSuspect = (): boolean => served !== undefined && coverage.isSuspect(served)
   const events = createChainEvents(
-    { request, hasOutage, isStateSuspect, budget, clock, log, metrics: eventMetrics },
+    {
+      request,
+      hasOutage,
+      isStateSuspect,
+      moveDelayMs: MOVE_DELAY_MS,
+      budget,
+      clock,
+      log,
+      metrics: eventMetrics,
+    },
     scope,
   )
 
   const pending = createPending({ budget, clock, metrics })
   const pendingObjects = createPendingTransactionFetcher({ masters, clock })
+
+  // The feed does not list the blocks that lead to a node head, so take them from the masters' reports.
+  const onMasterStatus = (master: Link): void => {
+    if (isNodeHead(served)) events.addChain(clientOf(master)?.chain?.blocks ?? [])
+  }
 
   return {
     events,
@@ -86,13 +104,10 @@ export function startSubscriptions(deps: Deps, scope: Scope) {
       metrics: eventMetrics,
     },
     headMoved(decided: DecidedHead): void {
-      // The feed does not list the blocks that lead to a node head, so take them from the masters' reports.
-      if (isNodeHead(decided)) {
-        for (const link of masters.alive()) events.addChain(clientOf(link)?.chain?.blocks ?? [])
-      }
-
       served = decided
+      masters.alive().forEach(onMasterStatus)
       events.served(decided)
     },
+    onMasterStatus,
   }
 }

@@ -22,6 +22,7 @@ import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 import { Semaphore } from '#base/lib/semaphore.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
+import { afterGrace } from '#base/io/pauses.ts'
 import type { Scope } from '#base/lib/scope.ts'
 import type { EventResult } from '#ethereum/rpc/subscriptions/machine/event-queue.ts'
 import {
@@ -118,6 +119,8 @@ export interface ChainEventsDeps {
   readonly hasOutage?: () => boolean
   /** Returns true if masters differ about a block of the served feed. */
   readonly isStateSuspect?: () => boolean
+  /** How much later than its head a move may arrive. It is awaited for this long, before headers are read instead. */
+  readonly moveDelayMs?: number
   readonly budget?: MemoryBudget | undefined
   readonly clock: Clock
   readonly log: Logger
@@ -191,6 +194,8 @@ class EventSystem implements ChainEvents {
   #inbox: Input[] = []
   /** True while headers are read to find the path between two heads. The inbox waits meanwhile. */
   #isFindingPath = false
+  /** Set while a move is awaited. */
+  #onReport: (() => void) | undefined
   /** The head's number when fresh cursors were last sent. */
   #renewedAtNumber = Number.NEGATIVE_INFINITY
 
@@ -306,6 +311,7 @@ class EventSystem implements ChainEvents {
 
     this.#isFindingPath = true
     this.#scope.spawn('find the path between two heads', async (signal) => {
+      await this.#awaitMove(from, next)
       const found = await this.#paths.find(from, next, this.#liveBlocks)
       signal.throwIfAborted()
       this.#dispatch(found === undefined ? { kind: 'jumped' } : { kind: 'moved', ...found })
@@ -314,12 +320,27 @@ class EventSystem implements ChainEvents {
     })
   }
 
+  /** Resolves once the path between two heads has been reported, or is no longer expected. */
+  async #awaitMove(from: ServedPosition, to: ServedPosition): Promise<void> {
+    const { moveDelayMs, clock } = this.#deps
+    if (moveDelayMs === undefined) return
+
+    const { promise, resolve } = Promise.withResolvers<void>()
+    const timer = afterGrace(clock, moveDelayMs, resolve)
+    this.#onReport = () => this.#paths.findCached(from, to) && resolve()
+    await promise
+    timer.cancel()
+    this.#onReport = undefined
+  }
+
   addMove(move: HeadMove): void {
     this.#paths.addMove(move)
+    this.#onReport?.()
   }
 
   addChain(blocks: readonly BlockRef[]): void {
     this.#paths.addChain(blocks)
+    this.#onReport?.()
   }
 
   served(head: HeadContext): void {
