@@ -8,6 +8,7 @@ import type { Transport } from '#base/io/net/transport.ts'
 import type { Random } from '#base/io/random.ts'
 import type { Directory } from '#cluster/link/directory.ts'
 import type { LocalReplica } from '#cluster/link/local.ts'
+import type { SoleReplica } from '#cluster/link/sole-replica.ts'
 import type { PeerTable } from '#cluster/net/peers.ts'
 import type { ForwardLists } from '#ethereum/rpc/pass-through/table.ts'
 import type { Tracer } from '#base/telemetry/tracing/tracer.ts'
@@ -99,7 +100,13 @@ export interface GatewayDeps extends ThreadDeps {
  * The I/O, metrics and conditions of a worker, which every component of it may use. A component
  * that needs another one gets it as a separate dependency.
  */
-export type Environment = GatewayDeps & Monitoring & { readonly main: MainPort }
+export type Environment = GatewayDeps & Monitoring & { readonly main?: MainPort; readonly sole?: SoleReplica }
+
+/**
+ * Where a worker gets its head: from the gateway's main thread or, behind a replica's own port, from that replica. It is
+ * then the only member, and `directory` is empty.
+ */
+export type HeadSource = { readonly main: MainPort } | { readonly sole: SoleReplica }
 
 /** What a gateway needs to join a gateway group. */
 export interface GroupConfig {

@@ -14,10 +14,9 @@
  */
 import { isNodeHead } from '#ethereum/chain/block/decided-head.ts'
 import type { Scope } from '#base/lib/scope.ts'
-import type { GatewayDeps, GatewayMainDeps, GatewaySettings } from './deps.ts'
+import type { GatewayDeps, GatewayMainDeps, GatewaySettings, HeadSource } from './deps.ts'
 import { createFilters } from './filters/create-filters.ts'
 import { createDevNodeOverride } from './forward/dev-node-override.ts'
-import type { MainPort } from './head/worker-messages.ts'
 import { connectWorker, type GatewayMain, startGatewayMain } from './main.ts'
 import { followMembers } from './member-events.ts'
 import { createMembers } from './members.ts'
@@ -29,6 +28,7 @@ import { createHandlers, type Handlers } from './request/handlers.ts'
 import { Shutdown } from './request/shutdown.ts'
 import type { Findings } from './self-check/findings.ts'
 import { startSelfCheck } from './self-check/self-check.ts'
+import { startSoleHead } from './sole-replica/head.ts'
 import { startHead } from './start-head.ts'
 import { type ChainFacts, readChainFacts } from './status/chain-facts.ts'
 import { createStatus } from './status/create-status.ts'
@@ -76,7 +76,7 @@ export function startGateway(
  */
 export function startGatewayWorker(
   options: GatewaySettings,
-  deps: GatewayDeps & { readonly main: MainPort },
+  deps: GatewayDeps & HeadSource,
   scope: Scope,
 ): Gateway {
   const { worker } = deps
@@ -87,7 +87,10 @@ export function startGatewayWorker(
   // Create the links to the replicas and masters, the served head, and the means to read at that head.
   const members = createMembers(options, env, scope)
   const { links, masters, coverage, standIn, settings, times, publicCondition } = members
-  const heads = startHead(options, { ...env, members, findings: () => findings }, scope)
+  const heads =
+    'sole' in env
+      ? startSoleHead(env.sole, env.clock)
+      : startHead(options, { ...env, members, findings: () => findings }, scope)
   const { head, load, newHeads, feedMoves } = heads
   const { group } = head
   const reads = createReads(options, { ...env, members, head, stopping })

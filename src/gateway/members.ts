@@ -37,7 +37,7 @@ export function createMembers(
   // The main thread has links to the same members. It chooses the chain, logs, and fills the table of peers.
   const identity = Promise.withResolvers<Identity>()
   const links = new Links(
-    { gateway: id, secret, feeds: isInGroup(deps.main) ? 'several' : 'one' },
+    { gateway: id, secret, feeds: deps.main && isInGroup(deps.main) ? 'several' : 'one' },
     {
       ...deps,
       log: demoted(log),

@@ -6,6 +6,7 @@ import type { HeadMove } from '#ethereum/chain/block/head-move.ts'
 import type { Environment, GatewaySettings } from './deps.ts'
 import type { HeadDeps } from './head/chosen-head.ts'
 import { WorkerHead } from './head/worker-head.ts'
+import type { MainPort } from './head/worker-messages.ts'
 import type { Members } from './members.ts'
 import { type GroupLimits, REPORT_INTERVAL_MS } from './rate-limit/group-limits.ts'
 import type { Findings } from './self-check/findings.ts'
@@ -16,6 +17,7 @@ import { type HeadTracking, trackHead } from './track-head.ts'
 const MESSAGE_INTERVAL_MS = 100
 
 interface Deps extends Environment {
+  readonly main: MainPort
   readonly members: Members
   /** Returns the findings of the self-check, which is created after the head. */
   readonly findings: () => Findings | undefined

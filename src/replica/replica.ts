@@ -10,9 +10,11 @@
  * 5. `rpc/server/replica-link.ts` reports the new head to the gateways.
  *
  * Each RPC thread runs `startRpcService` (`rpc/server/rpc-service.ts`). A request takes this path:
- * 1. It arrives over a gateway's link or HTTP, and `rpc/batch/rpc-handler.ts` parses it.
+ * 1. It arrives over a gateway's link, and `rpc/batch/rpc-handler.ts` parses it.
  * 2. `rpc/batch/batch-execution.ts` binds it to one block.
  * 3. `rpc/call/run-call.ts` runs each call's handler from `rpc/methods/`.
+ *
+ * The replica's own port is a gateway too, whose only member it is (`rpc/server/sole-replica.ts`).
  *
  * `src/service/replica/replica.ts` starts these threads, and those for heavy calls, `state-sync/` and
  * `backfill/`.

@@ -15,7 +15,7 @@ import { createZstd } from '#base/io/node/compress/zstd.ts'
 import { silent } from '#base/io/logger.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import type { KeyValue } from '#base/io/storage/key-value.ts'
-import { type RpcHandler, createRpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
+import { createTestHandler, type TestHandler } from '#replica/testing/test-handler.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { openStore } from '#store/open-store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
@@ -32,7 +32,7 @@ export interface ExecutedChain {
   /** Takes the newest blocks off the chain. */
   undo(blocks: number): void
   /** Creates an RPC handler at the current head. */
-  rpcHandler(clock?: Clock, dialect?: Dialect): RpcHandler
+  rpcHandler(clock?: Clock, dialect?: Dialect): TestHandler
 }
 
 /** Creates a chain that has only its genesis block. @param genesisText a genesis file in geth's format */
@@ -94,7 +94,7 @@ export function createExecutedChain(genesisText: string): ExecutedChain {
       sharedStatus.settings.setLearned({ dialect })
       sharedStatus.setReady()
       sharedStatus.announce(head.number)
-      return createRpcHandler(
+      return createTestHandler(
         {
           ...REPLICA_DEFAULTS,
           clientVersion: 'drover/test',
@@ -109,7 +109,6 @@ export function createExecutedChain(genesisText: string): ExecutedChain {
           clock,
           log: silent,
           meter: createMeterRegistry(),
-          onceChanged: () => () => {},
         },
       )
     },
@@ -118,7 +117,7 @@ export function createExecutedChain(genesisText: string): ExecutedChain {
 
 /** Returns a function that sends one call to the handler. */
 export function senderTo(
-  handler: RpcHandler,
+  handler: TestHandler,
 ): (method: string, params: readonly unknown[]) => Promise<JsonRpcResponse> {
   return async (method, params) => {
     const request = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))

@@ -11,10 +11,8 @@ import { createHash } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'node:test'
-import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
-import { bodyToBytes } from '#base/io/net/http.ts'
-import { silent } from '#base/io/logger.ts'
-import { createReplicaHttpHandler } from '#replica/rpc/server/http-handler.ts'
+import { utf8 } from '#base/lib/bytes.ts'
+import { createTestPort } from '#service/replica/own-port/testing/test-port.ts'
 import { post } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { suiteRpcHandler } from './suite-handler.ts'
@@ -27,25 +25,12 @@ const RECORD = process.env['RECORD']
 
 test('unusual requests get the same responses as from geth', needs('execution-apis'), async (t) => {
   if (RECORD !== undefined) await record(RECORD)
-  const handle = createReplicaHttpHandler({
-    rpcHandler: suiteRpcHandler(),
-    log: silent,
-    notReadyReason: () => undefined,
-    metrics: () => '',
-  })
+  const { request } = createTestPort(t, suiteRpcHandler())
   const lines = readFileSync(file, 'utf8').split('\n')
   for (const [i, line] of lines.entries()) {
     if (!line.startsWith('>> ')) continue
     await t.test(`line ${i + 1}: ${line.slice(3, 200)}`, async () => {
-      const responded = await handle({
-        method: 'POST',
-        target: '/',
-        headers: { 'content-type': 'application/json' },
-        body: utf8(line.slice(3)),
-        remote: '192.0.2.1',
-        signal: new AbortController().signal,
-      })
-      const body = fromUtf8(bodyToBytes(responded))
+      const { body } = await request({ body: utf8(line.slice(3)) })
       const geths = lines[i + 1]?.slice(3) as string
       const ours = lines[i + 2]?.startsWith('<! ') ? lines[i + 2]?.slice(3) : undefined
       if (ours !== undefined) assert.notDeepEqual(comparable(body, geths), parsed(geths), 'it differs')

@@ -1,7 +1,7 @@
 /** Cross-checks Parity's `trace_*` methods against other methods, on the chain of the conformance suite. */
 import assert from 'node:assert/strict'
 import test, { before } from 'node:test'
-import type { RpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
+import type { TestHandler } from '#replica/testing/test-handler.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { senderTo } from './executed-chain.ts'
 import { suiteRpcHandler } from './suite-handler.ts'
@@ -25,7 +25,7 @@ interface Replayed {
 
 const needed = needs('execution-apis')
 const HEAD = 54
-let rpcHandler: RpcHandler
+let rpcHandler: TestHandler
 before(() => {
   if (needed.skip === undefined) rpcHandler = suiteRpcHandler()
 })

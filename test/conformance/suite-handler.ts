@@ -2,13 +2,13 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { decodeRlpAt } from '#ethereum/chain/codec/rlp.ts'
-import type { RpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
+import type { TestHandler } from '#replica/testing/test-handler.ts'
 import { testData } from '#test/support/prerequisites.ts'
 import { createExecutedChain, type ExecutedChain } from './executed-chain.ts'
 
 export const SUITE = testData('execution-apis')
 
-export function suiteRpcHandler(): RpcHandler {
+export function suiteRpcHandler(): TestHandler {
   return suiteChain().rpcHandler()
 }
 

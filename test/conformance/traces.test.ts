@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import test from 'node:test'
 import { decodeRlp } from '#ethereum/chain/codec/rlp.ts'
 import { fromHex, fromUtf8, joinParts, utf8 } from '#base/lib/bytes.ts'
-import type { RpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
+import type { TestHandler } from '#replica/testing/test-handler.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
 import { addon, withNewInstances } from '#test/support/evm-builds.ts'
 import { needs, testData, TRACER_VECTORS } from '#test/support/prerequisites.ts'
@@ -76,7 +76,7 @@ for (const name of SCENARIOS)
   })
 
 /** Returns the replica's response, or undefined if the request would be forwarded to a node. */
-async function responseTo({ handle }: RpcHandler, request: object): Promise<unknown> {
+async function responseTo({ handle }: TestHandler, request: object): Promise<unknown> {
   const got = await handle(utf8(JSON.stringify(request)), { signal: new AbortController().signal })
   assert.ok('items' in got)
   const [item] = got.items

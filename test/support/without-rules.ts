@@ -15,7 +15,7 @@ import { fromUtf8, joinParts, toHex, utf8 } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchBlockWithoutRules } from '#master/client/fetch-without-rules.ts'
-import { createRpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
+import { createTestHandler } from '#replica/testing/test-handler.ts'
 import type { OpaqueBlock } from '#ethereum/rpc/client/fetch-opaque-block.ts'
 import { openStore } from '#store/open-store.ts'
 import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
@@ -124,7 +124,7 @@ export const NO_RULES = { ...createChainBuilder().genesis.config, rulesAt: noRul
 export function handlerOn(store: Store, config: ChainConfig = NO_RULES, clock = createVirtualClock()) {
   const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   sharedStatus.setReady()
-  const { handle } = createRpcHandler(
+  const { handle } = createTestHandler(
     {
       ...REPLICA_DEFAULTS,
       clientVersion: 'test',
@@ -139,7 +139,6 @@ export function handlerOn(store: Store, config: ChainConfig = NO_RULES, clock = 
       clock,
       log: silent,
       meter: createMeterRegistry(),
-      onceChanged: () => () => {},
     },
   )
   return handle

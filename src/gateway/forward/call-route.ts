@@ -932,7 +932,7 @@ export class CallRoute {
     )
   }
 
-  /** Returns true if the replica's error is for its direct callers, whom it tells to use a gateway. */
+  /** Returns true if the replica's error is meant for the callers of its own port, whom it tells to use a gateway. */
   #advisesGateway(): boolean {
     const { call, lack, fallback } = this
     const isFinalError = fallback?.kind === 'error' && !fallback.isRetryable

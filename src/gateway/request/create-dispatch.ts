@@ -1,7 +1,8 @@
 /**
  * Assembles the dispatcher, which serves the calls of a JSON-RPC request (`dispatcher.ts`), with the response
  * cache. In a gateway group, it adds a second dispatcher for times without a read lease. That one reads only
- * finalized blocks, at the head of the gateway's own replicas (`finalized-reads.ts`).
+ * finalized blocks, at the head of the gateway's own replicas (`finalized-reads.ts`). The gateway behind a replica's
+ * own port uses it while that replica is not ready.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { ResponseCache } from '#gateway/cache/cache.ts'
@@ -10,6 +11,7 @@ import { NodeHead } from '#gateway/forward/node-head.ts'
 import type { GroupView, Head } from '#gateway/head/head.ts'
 import type { Members } from '#gateway/members.ts'
 import type { Reads } from '#gateway/reads.ts'
+import { dispatchToSole } from '#gateway/sole-replica/dispatcher.ts'
 import type { BatchDeps } from './batch-execution.ts'
 import { createDispatcher, type Dispatcher } from './dispatcher.ts'
 import { withFinalizedReads } from './finalized-reads.ts'
@@ -51,8 +53,6 @@ export function createDispatch(options: GatewaySettings, deps: Deps): Dispatcher
     cache: new ResponseCache(responses, { router: served.router, head }),
     nodeHead: new NodeHead({ masters, head, clock }),
   })
-  if (group === undefined) return leased
-
   const withoutLease = createDispatcher({
     ...common,
     sources: local.sources,
@@ -60,6 +60,16 @@ export function createDispatch(options: GatewaySettings, deps: Deps): Dispatcher
     cache: undefined,
     nodeHead: undefined,
   })
+  const dispatchers = {
+    head,
+    leased,
+    local: withoutLease,
+    batchCallsMax: () => settings().batchRequestLimit,
+    clock,
+  }
+
+  if (deps.sole !== undefined) return dispatchToSole(deps.sole, dispatchers)
+  if (group === undefined) return leased
 
   /** Returns the newest block that may be read without a lease, if there is one. */
   const finalized = (): BlockRef | undefined => {
@@ -74,12 +84,5 @@ export function createDispatch(options: GatewaySettings, deps: Deps): Dispatcher
     return ofGroup
   }
 
-  return withFinalizedReads({
-    head,
-    finalized,
-    batchCallsMax: () => settings().batchRequestLimit,
-    leased,
-    local: withoutLease,
-    clock,
-  })
+  return withFinalizedReads({ ...dispatchers, finalized })
 }

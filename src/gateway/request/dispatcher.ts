@@ -130,7 +130,7 @@ function serveAtOnce(
   { batch, items: [call] }: Calls,
   limits: RequestLimits,
 ): DispatchResult | undefined {
-  if (batch || call === undefined || isSettled(call)) return undefined
+  if (batch || call === undefined || isSettled(call) || call.where !== 'gateway') return undefined
 
   const identity = deps.links.identity()
   if (identity === undefined) return undefined

@@ -40,6 +40,8 @@ export interface FinalizedReadsDeps {
   readonly leased: Dispatcher
   /** Dispatches at the local head. */
   readonly local: Dispatcher
+  /** Looks up a hash on the local chain. By default that takes reads from `local`. */
+  readonly numberOf?: (named: NamedHash) => number | undefined
   readonly batchCallsMax: () => number
   readonly clock: Clock
 }
@@ -96,7 +98,7 @@ interface Body {
 async function dispatchWithoutLease(
   { input, calls, candidates, finalized, arrivedMs }: Body,
   limits: RequestLimits,
-  { head, leased, local }: FinalizedReadsDeps,
+  { head, leased, local, numberOf }: FinalizedReadsDeps,
 ): Promise<DispatchResult | string> {
   // First wait briefly for a lease. If the group is only switching heads, the lease arrives within a round
   // trip, and the response can then name its head as usual.
@@ -105,7 +107,9 @@ async function dispatchWithoutLease(
     return leased.dispatch(input, limits)
 
   // Find the calls whose hashes all belong to finalized blocks.
-  const isFinalized = createFinalityCheck(finalized, local, limits)
+  const isFinalized = numberOf
+    ? async (named: NamedHash) => (numberOf(named) ?? Infinity) <= finalized.number
+    : createFinalityCheck(finalized, local, limits)
   const qualified = await mapInChunks(candidates, async ({ call, hashes }) =>
     (await Promise.all(hashes.map(isFinalized))).every(Boolean) ? [call] : [],
   )

@@ -19,6 +19,7 @@ import { type DialDeps, keepConnected } from '#cluster/net/dial.ts'
 import type { ServerInfo } from '#cluster/net/handshake-machine.ts'
 import type { PeerConnection } from '#cluster/net/heartbeat.ts'
 import type { Directory, MemberRole } from '#cluster/link/directory.ts'
+import type { SoleReplica } from '#cluster/link/sole-replica.ts'
 import type { MemoryGuard } from '#base/io/memory-guard.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { Scope } from '#base/lib/scope.ts'
@@ -65,6 +66,8 @@ export interface LinksEvents extends Omit<LinkEvents, 'onOpen'> {
 
 export interface LinksDeps extends DialDeps {
   readonly directory: Directory
+  /** The only member of the gateway behind a replica's own port. It needs no connection. */
+  readonly sole?: Pick<SoleReplica, 'connect'> | undefined
   readonly log: Logger
   /** Buffer pool for collecting responses. */
   readonly chunks: BufferPool
@@ -126,6 +129,7 @@ export class Links {
     this.#events = events
     for (const role of ['replica', 'master'] as const)
       this.#scope.defer(this.#deps.directory.watch(role, (addresses) => this.#follow(role, addresses)))
+    this.#deps.sole?.connect({ ...events, onOpen: (link) => this.#adopt(link) })
   }
 
   /** Returns the link to this address, if it is connected. */
@@ -185,6 +189,16 @@ export class Links {
       nameOf: (address) => this.nameOf(address),
       identity: () => [...this.#lastLinks.values()].find(({ member }) => fits(member))?.member,
     }
+  }
+
+  /** Makes a link that is already open the only one. */
+  #adopt(link: Link): void {
+    const { address, member } = link
+    this.#identity = member
+    this.#members.replica = [address]
+    this.#streams.replica.set(address, [new AbortController()])
+    this.#links.set(address, link)
+    this.#lastLinks.set(address, link)
   }
 
   /** Applies a change of the directory: disconnects the members that have left, and connects to the new ones. */

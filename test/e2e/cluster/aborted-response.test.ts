@@ -19,7 +19,8 @@ import { createMemoryTransport } from '#base/io/testing/memory-transport.ts'
 import { connectRaw } from '#base/io/testing/raw-http.ts'
 import { createVirtualClock, type VirtualClock } from '#base/io/testing/virtual-clock.ts'
 import type { QueueMethods } from '#replica/rpc/compute/compute-messages.ts'
-import { type RpcService, startRpcService } from '#replica/rpc/server/rpc-service.ts'
+import { startRpcService } from '#replica/rpc/server/rpc-service.ts'
+import { createOwnPort, type OwnPort } from '#service/replica/own-port/own-port.ts'
 import { startGateway } from '#gateway/gateway.ts'
 import { echoHead, headAt, SECRET, startStubReplica } from '#gateway/testing/stub-replica.ts'
 import { openStore } from '#store/open-store.ts'
@@ -37,10 +38,7 @@ const FIRST_PAGE = '{"jsonrpc":"2.0","id":1,"result":["the first page"'
 const REQUEST = `POST / HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nContent-Length: ${BODY.length}\r\n\r\n${BODY}`
 
 /** Returns everything that a caller receives until its connection closes. */
-async function receive(
-  { handle, gate, onBroken }: Pick<RpcService, 'handle' | 'gate' | 'onBroken'>,
-  clock: VirtualClock,
-): Promise<string> {
+async function receive({ handle, gate, onBroken }: OwnPort, clock: VirtualClock): Promise<string> {
   const serverOptions = { host: '127.0.0.1', port: 0, bodyBytesMax: BODY_BYTES_MAX }
   const listener = await createHttpServer().listen({ ...serverOptions, gate, onBroken }, handle)
   const client = connectRaw(listener.port)
@@ -113,7 +111,7 @@ test('a replica closes the connection and counts it when the next page of a resp
   const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   sharedStatus.setReady()
   const meter = createMeterRegistry()
-  const serving = await startRpcService(
+  const service = await startRpcService(
     {
       ...REPLICA_DEFAULTS,
       id: 'r',
@@ -140,13 +138,13 @@ test('a replica closes the connection and counts it when the next page of a resp
       },
       transport: createMemoryTransport(clock),
       clock,
-      renderMetrics: () => meter.render(),
       compute: failingAfterOnePage(),
     },
     scope,
   )
-  await serving.storeOpened
-  assertAborted(await receive(serving, clock))
+  await service.storeOpened
+  const deps = { service, sharedStatus, clock, meter, random: createPrng(1), log: silent }
+  assertAborted(await receive(createOwnPort({ ...REPLICA_DEFAULTS, id: 'r' }, deps, scope), clock))
   assert.match(meter.render(), /^drover_replica_responses_aborted_total 1$/m)
   await scope.close()
 })

@@ -12,7 +12,7 @@ import type { Frame } from '#ethereum/chain/block/frame.ts'
 import { nativeEvmBytes } from '#ethereum/revm/evm.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import type { BatchDeps } from '#replica/rpc/batch/batch.ts'
-import { createRpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
+import { createTestHandler } from '#replica/testing/test-handler.ts'
 import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 import { openBaseStore } from '#store/base-state/base.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
@@ -52,14 +52,13 @@ after(async () => {
 function openReplica(more: Partial<BatchDeps> = {}) {
   const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   sharedStatus.setReady()
-  const handler = createRpcHandler(OPTIONS, {
+  const handler = createTestHandler(OPTIONS, {
     store,
     sharedStatus,
     config: chain.genesis.config,
     clock: createVirtualClock(),
     log: { ...silent, error: (message, fields) => assert.fail(`${message}: ${JSON.stringify(fields)}`) },
     meter: createMeterRegistry(),
-    onceChanged: () => () => {},
     nextTurn: setImmediate,
     ...more,
   })

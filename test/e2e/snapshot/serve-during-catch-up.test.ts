@@ -3,17 +3,18 @@
  * feed's end.
  */
 import assert from 'node:assert/strict'
-import test from 'node:test'
+import test, { type TestContext } from 'node:test'
 import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
 import { valuesBefore } from '#ethereum/chain/delta/values-before.ts'
 import { EMPTY_CODE_HASH } from '#ethereum/chain/state-view.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
-import { bigintTo, fromHex, fromUtf8, joinParts, toHex, utf8 } from '#base/lib/bytes.ts'
+import { bigintTo, fromHex, toHex, utf8 } from '#base/lib/bytes.ts'
 import { silent } from '#base/io/logger.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
-import type { RequestContext } from '#replica/rpc/batch/batch.ts'
-import { type RpcHandlerDeps, createRpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
+import { createTestPort } from '#service/replica/own-port/testing/test-port.ts'
+import type { RpcHandlerDeps } from '#replica/rpc/batch/rpc-handler.ts'
+import { createTestHandler } from '#replica/testing/test-handler.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
 import type { ResponseItem } from '#ethereum/rpc/server/response.ts'
 import { initialiseOnSnapshot } from '#store/chunks/fill-store.ts'
@@ -27,6 +28,7 @@ import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
+import type { JsonRpcResponse } from '#test/support/json-rpc.ts'
 import '#test/support/wasm.ts'
 import { memoryRepository } from './memory-objects.ts'
 
@@ -38,7 +40,7 @@ const REJECTED = 'rejected'
 type Call = readonly [method: string, ...params: unknown[]]
 
 /** Restores a view of block 16, whose finalized head is older. Alice's balance at block n is n. */
-async function restored(more: Pick<RpcHandlerDeps, 'offload' | 'methods'> = {}) {
+async function restored(t: TestContext, more: Pick<RpcHandlerDeps, 'offload' | 'methods'> = {}) {
   const chain = createChainBuilder({ number: 16 })
   const kv = memoryKeyValue()
   const { repository, chunks } = memoryRepository()
@@ -60,7 +62,7 @@ async function restored(more: Pick<RpcHandlerDeps, 'offload' | 'methods'> = {}) 
   const write = (change: (writer: StoreWriter) => void): void =>
     sharedStatus.setSequence(store.commit(change))
   write((writer) => writer.setFinality({ safe: older, finalized: older, verified: refOf(header) }))
-  const rpcHandler = createRpcHandler(
+  const rpcHandler = createTestHandler(
     { ...REPLICA_DEFAULTS, clientVersion: '', callGasMax: 100_000, callTimeMaxMs: 1_000, cacheBytes: 0 },
     {
       store,
@@ -69,8 +71,6 @@ async function restored(more: Pick<RpcHandlerDeps, 'offload' | 'methods'> = {}) 
       clock: createVirtualClock(),
       log: silent,
       meter: createMeterRegistry(),
-      onceChanged: () => () => {},
-      isOpen: () => true,
       ...more,
     },
   )
@@ -89,31 +89,28 @@ async function restored(more: Pick<RpcHandlerDeps, 'offload' | 'methods'> = {}) 
       writer.setFinality({ safe: finalized, finalized, verified: refOf(verified.block.header) }),
     )
   }
-  const request = async (
-    calls: readonly Call[],
-    request: Partial<RequestContext> = {},
-  ): Promise<unknown[]> => {
-    const body = JSON.stringify(
-      calls.map(([method, ...params]) => ({ jsonrpc: '2.0', id: 1, method, params })),
-    )
-    const response = await rpcHandler.handle(utf8(body), { signal: new AbortController().signal, ...request })
-    assert.ok('items' in response)
-    assert.equal(response.block, undefined, 'no head is shown')
-    return response.items.map(resultOf)
+  const port = createTestPort(t, rpcHandler)
+
+  /** Sends a batch, or a call alone, and lets the time pass for which the port may wait. */
+  const request = async (calls: readonly Call[], headers = {}): Promise<unknown[]> => {
+    const batch = calls.map(([method, ...params], id) => ({ jsonrpc: '2.0', id, method, params }))
+    const { json, headers: shown } = await port.postInTime(batch.length === 1 ? batch[0] : batch, headers)
+    assert.equal(shown['x-block-number'], undefined, 'no head is shown')
+    return [json].flat().map(resultOf)
   }
   return { first: refOf(header), grow, mark, request, rpcHandler }
 }
 
-function resultOf(item: ResponseItem): unknown {
-  if (item.kind === 'retry') return REJECTED
-  assert.ok(item.kind === 'responded' || item.kind === 'encoded', item.kind)
-  const { result, error } = JSON.parse(item.kind === 'encoded' ? fromUtf8(joinParts(item.parts)) : item.json)
-  assert.equal(error, undefined)
-  return result
+function resultOf({ id, result, error }: JsonRpcResponse & { id: number }, index: number): unknown {
+  assert.equal(id, index)
+  if (error === undefined) return result
+
+  assert.match(`${error.code} ${error.message}`, /^-32005 not ready: catching up \(at feed position/)
+  return REJECTED
 }
 
-test("the state of the view's block is served before any block is applied", async () => {
-  const { first, request } = await restored()
+test("the state of the view's block is served before any block is applied", async (t) => {
+  const { first, request } = await restored(t)
   const calls: Call[] = [
     ['eth_getBalance', alice, '0x10'],
     ['eth_getBalance', alice, first.hash],
@@ -122,8 +119,8 @@ test("the state of the view's block is served before any block is applied", asyn
   assert.deepEqual(await request(calls), ['0x10', '0x10', '0x'])
 })
 
-test('a finalized block is served with its own state and logs', async () => {
-  const { grow, mark, request } = await restored()
+test('a finalized block is served with its own state and logs', async (t) => {
+  const { grow, mark, request } = await restored(t)
   const final = grow()
   const head = grow()
   mark(final, head)
@@ -135,8 +132,8 @@ test('a finalized block is served with its own state and logs', async () => {
   assert.deepEqual([balance, (block as { number: string }).number, (logs as []).length], ['0x11', '0x11', 1])
 })
 
-test('a call whose result the rest of the feed could change is rejected, along with its batch', async () => {
-  const { grow, mark, request } = await restored()
+test('a call whose result the rest of the feed could change is rejected, unlike the rest of its batch', async (t) => {
+  const { grow, mark, request } = await restored(t)
   const final = grow()
   const head = grow()
   mark(final, head)
@@ -158,6 +155,8 @@ test('a call whose result the rest of the feed could change is rejected, along w
     ['eth_getBalance', alice],
     ['eth_blockNumber'],
     ['eth_syncing'],
+    ['eth_chainId'],
+    ['net_version'],
     ['eth_getBlockByNumber', '0x99', false],
     ['eth_getBlockByHash', unknown, false],
     ['eth_getTransactionReceipt', unknown],
@@ -170,13 +169,13 @@ test('a call whose result the rest of the feed could change is rejected, along w
   for (const call of calls)
     assert.deepEqual(
       await request([['eth_getBalance', alice, '0x11'], call]),
-      [REJECTED, REJECTED],
+      ['0x11', REJECTED],
       JSON.stringify(call),
     )
 })
 
-test('an older block that is not stored yet is rejected, never reported as missing', async () => {
-  const { request } = await restored()
+test('an older block that is not stored yet is rejected, never reported as missing', async (t) => {
+  const { request } = await restored(t)
   const calls: Call[] = [
     ['eth_getBlockByNumber', '0x5', false],
     ['eth_getLogs', { fromBlock: '0x5', toBlock: '0x10' }],
@@ -185,31 +184,30 @@ test('an older block that is not stored yet is rejected, never reported as missi
   assert.deepEqual(await request(calls), [REJECTED, REJECTED, REJECTED])
 })
 
-test('requests for an unverified block, with a higher X-Min-Block, or from a gateway are rejected', async () => {
-  const { first, grow, mark, request } = await restored()
+test("a request for an unverified block is rejected, and so is one from a cluster's gateway", async (t) => {
+  const { first, grow, mark, request, rpcHandler } = await restored(t)
   const verified = grow()
   const final = grow()
   mark(final, verified)
-  const calls: Call[] = [['eth_getBalance', alice, '0x11']]
-  const head = { position: 0, head: first, safe: first, finalized: first }
   assert.deepEqual(await request([['eth_getBalance', alice, '0x12']]), [REJECTED])
-  assert.deepEqual(
-    [await request(calls), await request(calls, { minBlock: 18 }), await request(calls, { head })],
-    [['0x11'], [REJECTED], [REJECTED]],
+  assert.deepEqual(await request([['eth_getBalance', alice, '0x11']]), ['0x11'])
+
+  const head = { position: 0, head: first, safe: first, finalized: first }
+  const body = utf8(
+    JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_getBalance', params: [alice, '0x10'] }),
   )
+  const response = await rpcHandler.handle(body, { head, signal: new AbortController().signal })
+  assert.deepEqual('items' in response && response.items.map(({ kind }) => kind), ['retry'])
 })
 
-test('a paged result is rejected, because the next catch-up batch would interrupt it', async () => {
+test('a paged result is rejected, because the next catch-up batch would interrupt it', async (t) => {
   const item: ResponseItem = { kind: 'encoded', parts: ['{"jsonrpc":"2.0","id":1,"result":['] }
   const methods = new Map(createMethods(''))
   const getLogs = methods.get('eth_getLogs')
   assert.ok(getLogs !== undefined)
-  const { rpcHandler } = await restored({
+  const { request } = await restored(t, {
     methods: methods.set('eth_getLogs', { ...getLogs, costClass: 'compute' }),
     offload: async () => ({ kind: 'responded', item, next: { number: 16 } }),
   })
-  const params = [{ fromBlock: '0x10', toBlock: '0x10' }]
-  const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_getLogs', params }))
-  const response = await rpcHandler.handle(body, { signal: new AbortController().signal })
-  assert.deepEqual('items' in response && response.items.map(resultOf), [REJECTED])
+  assert.deepEqual(await request([['eth_getLogs', { fromBlock: '0x10', toBlock: '0x10' }]]), [REJECTED])
 })

@@ -7,8 +7,7 @@ import test from 'node:test'
 import '#test/support/wasm.ts'
 import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#ethereum/chain/state-view.ts'
-import { readBody } from '#ethereum/rpc/server/envelope.ts'
-import { toHex, utf8 } from '#base/lib/bytes.ts'
+import { toHex } from '#base/lib/bytes.ts'
 import { Fault, toFaultCode } from '#base/lib/fault.ts'
 import { createPrng } from '#base/lib/prng.ts'
 import { silent } from '#base/io/logger.ts'
@@ -16,7 +15,7 @@ import type { KeyValue } from '#base/io/storage/key-value.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { runApplier } from '#replica/replica.ts'
-import { finalizedHeadFor } from '#replica/rpc/batch/finalized-reads.ts'
+import { finalizedBlockOf } from '#replica/rpc/server/sole-replica.ts'
 import { headPoint } from '#replica/state-sync/serve/join-points.ts'
 import {
   createChangingChain,
@@ -274,13 +273,10 @@ test('an on-demand replica on a removed branch is not ready, and takes none of i
   assert.match(notReadyReason() ?? '', /replica\/catching-up/)
   assert.ok(sharedStatus.isCatchingUp())
 
-  const read = { jsonrpc: '2.0', id: 1, method: 'eth_getHeaderByNumber', params: ['0x6'] }
-  const body = readBody(utf8(JSON.stringify(read)), 0)
-  assert.ok(body.kind === 'calls')
-  const finalizedHead = withView(store, (view) =>
-    finalizedHeadFor(body, { ...view, heads: { ...view.heads, verified: view.heads.head } }, 0),
+  const finalized = withView(store, (view) =>
+    finalizedBlockOf({ ...view, heads: { ...view.heads, verified: view.heads.head } }),
   )
-  assert.equal(finalizedHead, undefined)
+  assert.ok((finalized?.number ?? 0) < 6)
 
   thawed.resolve()
   await world.grow(1)

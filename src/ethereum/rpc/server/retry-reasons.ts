@@ -87,7 +87,7 @@ export const RETRY_REASONS = {
   },
   catching_up: {
     message: 'not ready: catching up',
-    cause: 'The replica is too far behind the feed to serve direct requests.',
+    cause: 'The replica is too far behind the feed to serve its head.',
     remedy: 'Wait, or send requests to a gateway.',
   },
   halted: {

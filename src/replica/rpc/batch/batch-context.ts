@@ -49,7 +49,6 @@ export class BatchContext implements RpcContext {
   startMs: number
 
   readonly #deps: ExecutionDeps
-  readonly #hasGatewayHead: boolean
   /** True while this context holds `storeView`, which it must then release. */
   #isBound = true
   /** The time from which `storeView` is too old, and must be replaced. */
@@ -62,7 +61,7 @@ export class BatchContext implements RpcContext {
   constructor(storeView: StoreView, request: RequestContext, deps: ExecutionDeps) {
     const { settings, clientTip, gasMax } = deps.currentSettings()
     this.storeView = storeView
-    this.head = request.head ?? deps.served(storeView)
+    this.head = request.head
     this.config = deps.config
     this.settings = settings
     this.clientTip = clientTip
@@ -74,7 +73,6 @@ export class BatchContext implements RpcContext {
     this.callerKey = request.callerKey
 
     this.#deps = deps
-    this.#hasGatewayHead = request.head !== undefined
     this.startMs = deps.clock.nowMs()
     this.#viewEndsMs = this.startMs + VIEW_MS_MAX
   }
@@ -145,8 +143,8 @@ export class BatchContext implements RpcContext {
   }
 
   /**
-   * Returns whether the view can serve the batch's head. If a gateway chose the head and a reorg has since
-   * removed it, switches to a view of the removed branch.
+   * Returns whether the view can serve the batch's head. If a reorg has removed it since the gateway chose
+   * it, switches to a view of the removed branch.
    */
   findHead({ items }: Calls): boolean {
     if (canServeHead(this.storeView, this.head.head)) return true
@@ -154,8 +152,7 @@ export class BatchContext implements RpcContext {
     // Serve only `eth_` methods from a removed branch, because other namespaces read data that the view of
     // such a branch lacks.
     const isEth = items.every((item) => item.kind === 'rejected' || item.call.method.startsWith('eth_'))
-    const before =
-      isEth && this.#hasGatewayHead && chainBeforeReorg(this.head.head, this.storeView, this.cache)
+    const before = isEth && chainBeforeReorg(this.head.head, this.storeView, this.cache)
     if (before) this.storeView = before
     return Boolean(before)
   }

@@ -97,8 +97,6 @@ const SWITCHING: BatchOutcome = { kind: 'switching' }
 export interface Execution {
   readonly body: Calls
   readonly request: RequestContext
-  /** If true, the run ends at the first call whose block is not served yet. */
-  readonly mayWait: boolean
 }
 
 /** Where a call starts: on this thread to its end, on this thread in time slices, or on a compute thread. */
@@ -131,7 +129,6 @@ interface Computed {
 export class BatchExecution {
   readonly #body: Calls
   readonly #request: RequestContext
-  readonly #mayWait: boolean
   readonly #context: BatchContext
   readonly #permits: BatchPermits
   readonly #responses: BatchResponses
@@ -160,17 +157,12 @@ export class BatchExecution {
   #firstMissMs: number | undefined
 
   /** @param context its view is released by `release` */
-  constructor({ body, request, mayWait }: Execution, context: BatchContext, deps: ExecutionDeps) {
+  constructor({ body, request }: Execution, context: BatchContext, deps: ExecutionDeps) {
     this.#body = body
     this.#request = request
-    this.#mayWait = mayWait
     this.#context = context
     this.#permits = new BatchPermits(request, deps)
-    this.#responses = new BatchResponses(
-      body.batch,
-      context.settings.batchResponseBytesMax,
-      request.head === undefined ? 'caller' : 'gateway',
-    )
+    this.#responses = new BatchResponses(body.batch, context.settings.batchResponseBytesMax)
     this.#deps = deps
     this.#sliceEndsMs = context.startMs + SLICE_MS_MAX
   }
@@ -178,12 +170,10 @@ export class BatchExecution {
   /** Runs the batch. Returns synchronously if the batch ends in its first time slice. */
   start(): BatchOutcome | Promise<BatchOutcome> {
     const context = this.#context
-    const { head, minBlock = 0 } = this.#request
-    if (head !== undefined && !context.findHead(this.#body)) return NOT_HELD
+    if (!context.findHead(this.#body)) return NOT_HELD
 
     // Serve nothing while the store is between two heads, in a reorg that spans several transactions.
     if (context.storeView.catchingUpTo !== undefined) return SWITCHING
-    if (context.head.head.number < minBlock) return { kind: 'tooLow', number: minBlock }
 
     // Make the batch wait for a permit even before its first time slice, if it is large and all permits are
     // taken, or if the waiting batches hold too many results. If every batch of a burst got a first slice,
@@ -350,10 +340,8 @@ export class BatchExecution {
     if (outcome instanceof HeadUnavailable) return NOT_HELD
     if (outcome instanceof OffloadRequired)
       return this.#markForOffload(at, { ...call, traces: outcome.traces })
-    if (outcome instanceof BlockNotYetServed) {
-      if (this.#mayWait) return { kind: 'tooLow', number: outcome.number }
+    if (outcome instanceof BlockNotYetServed)
       return this.#responses.set(at, retryLater(call, notYetServed(outcome.number)).item)
-    }
 
     // A search over many blocks, such as `eth_getLogs`, has used up its time on this thread. It continues on
     // a compute thread.
@@ -550,11 +538,11 @@ export class BatchExecution {
   }
 
   /**
-   * Returns whether a call may be handed over, which requires that a gateway has sent it and may have another
+   * Returns whether a call may be handed over, which requires that the gateway may have another
    * member to serve it. A gateway sends `trace_*` calls to this replica only if it has no alternative.
    */
   #mayHandOver({ method, waitsForState }: Call): boolean {
-    return this.#request.head !== undefined && !waitsForState && !method.startsWith('trace_')
+    return !this.#request.isOnlySource && !waitsForState && !method.startsWith('trace_')
   }
 
   /**
@@ -678,7 +666,7 @@ export class BatchExecution {
 
   /**
    * Sets the response of a call that ran on a compute thread. Returns the batch's outcome instead if the
-   * batch ends here: its head is gone, it must wait for a block, or the compute queue is full.
+   * batch ends here: its head is gone, or the compute queue is full.
    */
   #handleComputeOutcome(
     entry: Offloaded,
@@ -689,7 +677,6 @@ export class BatchExecution {
     const { clock, metrics, sliced } = this.#deps
 
     if (outcome.kind === 'notHeld') return NOT_HELD
-    if (outcome.kind === 'tooLow' && this.#mayWait) return outcome
     if (outcome.kind === 'full') return BUSY
     if (outcome.kind !== 'responded') {
       const rejected = offloadError(call, outcome)
@@ -730,8 +717,7 @@ export class BatchExecution {
 
 /**
  * Returns false if a compute thread could not serve a call, because it lacked state, timed out, failed or had
- * a full queue. `notHeld` and `tooLow` count as served, because they concern the whole batch, and
- * `#handleComputeOutcome` handles them.
+ * a full queue. `notHeld` and `tooLow` count as served, because handing the call over would not help.
  */
 function isServed(outcome: OffloadOutcome): boolean {
   if (outcome.kind !== 'responded') return outcome.kind === 'notHeld' || outcome.kind === 'tooLow'
@@ -759,6 +745,6 @@ function offloadError(
 /**
  * Returns the reason to retry a call whose block a master has announced, but this replica does not serve yet.
  */
-export function notYetServed(number: number): Retry {
+function notYetServed(number: number): Retry {
   return { cause: 'early', block: number, error: retryError('block_not_applied', `block ${number}`) }
 }

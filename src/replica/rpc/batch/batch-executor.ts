@@ -6,6 +6,7 @@
 import { Semaphore } from '#base/lib/semaphore.ts'
 import type { ForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
 import type { ForwardItem } from '#ethereum/rpc/server/response.ts'
+import type { StoreView } from '#store/store-view.ts'
 import type { CallOptions } from '#replica/rpc/call/run-call.ts'
 import { declareCallMetrics } from '#replica/rpc/call/call-metrics.ts'
 import type { Methods } from '#replica/rpc/call/handler.ts'
@@ -38,14 +39,12 @@ const NONE_AWAITED: readonly ForwardReason[] = []
 
 export interface BatchExecutor {
   readonly currentSettings: CurrentSettings
-  /**
-   * Executes a batch. Returns synchronously if it need not queue, and fits in one time slice.
-   *
-   * @param mayWait stop at the first call whose block is not served yet
-   */
-  run(body: Calls, request: RequestContext, mayWait: boolean): BatchOutcome | Promise<BatchOutcome>
+  /** Executes a batch. Returns synchronously if it need not queue, and fits in one time slice. */
+  run(body: Calls, request: RequestContext): BatchOutcome | Promise<BatchOutcome>
   /** Returns a promise if a body with a portable call should wait a moment for the profile of a new head. */
   awaitProfile(body: Calls, request: RequestContext): Promise<void> | undefined
+  /** Returns the shared view of the latest commit, which the caller must release. */
+  acquireView(): StoreView
   /** Releases the idle store view. */
   releaseIdleView(): void
 }
@@ -79,25 +78,26 @@ export function createBatchExecutor(options: CallOptions, deps: BatchDeps): Batc
 
   return {
     currentSettings: shared.currentSettings,
+    acquireView: views.acquire,
     releaseIdleView: views.releaseIdle,
     awaitProfile({ items }, request) {
       // `evidence` holds the node's confirmations for portable calls. It is in use once a probe of a node has
       // succeeded.
-      const { evidence, served } = deps
+      const { evidence } = deps
       const hasPortableCall =
         evidence?.isInUse && items.some((item) => item.kind === 'call' && PORTABLE.has(item.call.method))
       if (!hasPortableCall) return undefined
 
       const storeView = views.acquire()
       try {
-        const { head } = request.head ?? served(storeView)
+        const { head } = request.head
         return evidence.awaitProfile(head, () => storeView.isWithoutRules(head.number))
       } finally {
         storeView.release()
       }
     },
-    run(body, request, mayWait) {
-      const start = () => execute({ body, request, mayWait, awaited: NONE_AWAITED }, shared)
+    run(body, request) {
+      const start = () => execute({ body, request, awaited: NONE_AWAITED }, shared)
       return turns && isHeavy(body, methods) ? turns.run(request, start) : start()
     },
   }

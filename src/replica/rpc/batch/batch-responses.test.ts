@@ -6,13 +6,12 @@ import { BatchResponses } from './batch-responses.ts'
 const call = { idText: '1', notification: false } as Call
 const TEN_MB = { kind: 'encoded', parts: [new Uint8Array(10_000_001)] } as const
 
-for (const [bytesMax, receiver, served, rest] of [
-  [25_000_000, 'gateway', 3, -32003],
-  [100_000_000, 'caller', 10, -32003],
-  [100_000_000, 'gateway', 6, 'forward'],
+for (const [bytesMax, served, rest] of [
+  [25_000_000, 3, -32003],
+  [100_000_000, 6, 'forward'],
 ] as const)
-  test(`with a limit of ${bytesMax} bytes, a ${receiver} gets ${served} responses of 10 MB, and then ${rest}`, () => {
-    const responses = new BatchResponses(true, bytesMax, receiver)
+  test(`with a limit of ${bytesMax} bytes, a gateway gets ${served} responses of 10 MB, and then ${rest}`, () => {
+    const responses = new BatchResponses(true, bytesMax)
     let count = 0
     while (!responses.isFull) responses.setWithinLimit(count++, TEN_MB, call)
 

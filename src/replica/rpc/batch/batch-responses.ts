@@ -23,17 +23,15 @@ export class BatchResponses {
   readonly #bytesMax: number
   /** The length above which no further call runs here. */
   readonly #fullBytes: number
-  readonly #bufferedBytesMax: number
   readonly #items: ResponseItem[] = []
   /** The functions that return the items' buffers to the pools from which they are borrowed. */
   #releasers: (() => void)[] = []
 
   /** @param bytesMax the value of `--batch-response-max-size` */
-  constructor(isBatch: boolean, bytesMax: number, receiver: 'gateway' | 'caller') {
+  constructor(isBatch: boolean, bytesMax: number) {
     this.#isBatch = isBatch
     this.#bytesMax = bytesMax
-    this.#fullBytes = receiver === 'gateway' ? Math.min(bytesMax, BATCH_RESPONSE_BYTES_MAX) : bytesMax
-    this.#bufferedBytesMax = BUFFERED_BYTES_MAX + (this.#fullBytes > BATCH_RESPONSE_BYTES_MAX ? bytesMax : 0)
+    this.#fullBytes = Math.min(bytesMax, BATCH_RESPONSE_BYTES_MAX)
   }
 
   /** True if the remaining calls must not run, and get the result of `skip` instead. */
@@ -71,15 +69,15 @@ export class BatchResponses {
    * @param refusal the call's error, if its result is too large for a batch but could be streamed alone
    */
   setWithinLimit(at: number, item: ResponseItem, call: Call, refusal?: string): undefined {
-    const wasFull = this.length > this.#bufferedBytesMax
+    const wasFull = this.length > BUFFERED_BYTES_MAX
     this.set(at, item)
 
-    const fits = this.length <= this.#bufferedBytesMax && refusal === undefined
+    const fits = this.length <= BUFFERED_BYTES_MAX && refusal === undefined
     if (!this.#isBatch || wasFull || fits) return
 
     const otherwise = refusal ?? errorText(call.idText, TOO_LARGE)
     this.#items[at] = { kind: 'forward', reason: 'batch_size', blocks: [], otherwise }
-    this.length = Math.max(this.length, this.#bufferedBytesMax + 1) // as in geth, the remaining calls fail
+    this.length = Math.max(this.length, BUFFERED_BYTES_MAX + 1) // as in geth, the remaining calls fail
   }
 
   /** Records the function that returns an item's buffer to its pool. */

@@ -43,8 +43,6 @@ export interface BatchDeps extends Pick<SlicedCallsDeps, 'nextTurn' | 'sliceMs'>
   readonly clock: Clock
   readonly log: Logger
   readonly meter: Meter
-  /** Returns the heads of a store view, at which a request is served if it specifies none. */
-  readonly served: (storeView: StoreView) => HeadContext
   /** Runs calls on compute threads. If absent, all calls run on this thread. */
   readonly offload?: Offload | undefined
   /** If false, heavy batches start at once however many arrive in one turn (`turn-budget.ts`). Default: true. */
@@ -60,10 +58,10 @@ export interface BatchDeps extends Pick<SlicedCallsDeps, 'nextTurn' | 'sliceMs'>
  * time slice.
  */
 export interface RequestContext {
-  /** Set by a gateway: serve the request at exactly this head. */
-  readonly head?: HeadContext
-  /** From the X-Min-Block header: serve the request at this block number or above. */
-  readonly minBlock?: number
+  /** The request is served at exactly this head. */
+  readonly head: HeadContext
+  /** Set if the gateway has no other member, as the one behind the replica's own port. */
+  readonly isOnlySource?: boolean
   readonly callerKey?: CallerKey
   readonly signal: AbortSignal
   /** The request's deadline, on this thread's clock. Without one, it waits in queues until it is aborted. */
@@ -82,8 +80,6 @@ export interface RequestContext {
 
 export type BatchOutcome =
   | { readonly kind: 'responded'; readonly response: RpcResponse }
-  /** This block was announced, or requested as the minimum, but is not served yet. */
-  | { readonly kind: 'tooLow'; readonly number: number }
   /** The head is not, or no longer, on this store's canonical chain. */
   | { readonly kind: 'notHeld' }
   /** The store is in the middle of a reorg that spans several database transactions. */

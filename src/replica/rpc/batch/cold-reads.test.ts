@@ -33,7 +33,7 @@ import { ColdDisk } from '#test/support/cold-disk.ts'
 import { dropInstances } from '#ethereum/revm/evm.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import type { RequestContext } from './batch.ts'
-import { createRpcHandler } from './rpc-handler.ts'
+import { createTestHandler } from '#replica/testing/test-handler.ts'
 
 const OPTIONS = { ...REPLICA_DEFAULTS, clientVersion: 'test' }
 const BLOCKS = 300
@@ -148,10 +148,9 @@ function replica({ hasComputeThread = true, sliceMs = 0.2 } = {}) {
   startComputeWorker(OPTIONS, { ...deps, openStore: () => store, cancelled, queue: workerEnd })
   const [ours, theirs] = mailboxPair<ChannelMessage>()
   queue.addRpcThread(ours)
-  const handler = createRpcHandler(OPTIONS, {
+  const handler = createTestHandler(OPTIONS, {
     ...deps,
     store,
-    onceChanged: () => () => {},
     offload: hasComputeThread ? createOffload(theirs) : undefined,
     nextTurn: setImmediate,
     sliceMs,

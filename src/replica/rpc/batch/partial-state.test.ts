@@ -18,7 +18,7 @@ import { withView } from '#store/store.ts'
 import { ownCall } from '#gateway/calls/calls.ts'
 import { pin } from '#gateway/forward/pin.ts'
 import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
-import { createRpcHandler } from './rpc-handler.ts'
+import { createTestHandler } from '#replica/testing/test-handler.ts'
 
 const FIRST = 100
 const PAID = makeAddress(1)
@@ -64,7 +64,7 @@ function replica({
   sharedStatus.setReady()
   sharedStatus.setSequence(isFurther ? 3 : 2)
   const missed: MissingKeys[] = []
-  const handler = createRpcHandler(
+  const handler = createTestHandler(
     {
       ...REPLICA_DEFAULTS,
       clientVersion: 'drover/test',
@@ -80,14 +80,12 @@ function replica({
       clock: createVirtualClock(),
       log: silent,
       meter: createMeterRegistry(),
-      onceChanged: () => () => {},
       missed: hasMasters ? (cold) => missed.push(cold) : undefined,
     },
   )
   const request = async (method: string, ...params: unknown[]) => {
     const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
     const { items } = (await handler.handle(body, {
-      minBlock: 0,
       signal: new AbortController().signal,
     })) as RpcResponse
     const [item] = items

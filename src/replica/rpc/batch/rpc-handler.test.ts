@@ -8,8 +8,9 @@ import { EMPTY_CODE_HASH } from '#ethereum/chain/state-view.ts'
 import { fromUtf8, bigintTo, fromHex, joinParts, toHex, utf8 } from '#base/lib/bytes.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { silent } from '#base/io/logger.ts'
+import { HALTING_CONDITIONS } from '#base/telemetry/condition-table.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
-import { createVirtualClock, type VirtualClock } from '#base/io/testing/virtual-clock.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import type { RpcResponse } from '#ethereum/rpc/server/response.ts'
 import { openStore } from '#store/open-store.ts'
@@ -21,18 +22,10 @@ import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
 import { retainRemoved } from '#store/progress/removed-blocks.ts'
 import { encodeFrame } from '#cluster/feed/codec/frame.ts'
 import type { RequestContext } from './batch.ts'
-import {
-  type RpcHandlerResult,
-  type RpcHandlerOptions,
-  createRpcHandler,
-  WAIT_MS_MAX,
-} from './rpc-handler.ts'
+import type { RpcHandlerResult, RpcHandlerOptions } from './rpc-handler.ts'
+import { createTestHandler } from '#replica/testing/test-handler.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import {
-  SHARED_STATUS_BYTES,
-  createSharedStatus,
-  replicaNotReadyReason,
-} from '#store/progress/shared-status.ts'
+import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 
 const ALICE = makeAddress(0xa11ce)
@@ -53,8 +46,7 @@ function replica({
   sharedStatus.setReady()
   sharedStatus.setSequence(1)
   const meter = createMeterRegistry()
-  const wakes = new Set<() => void>()
-  const handler = createRpcHandler(
+  const handler = createTestHandler(
     {
       ...REPLICA_DEFAULTS,
       clientVersion: 'drover/test',
@@ -70,11 +62,6 @@ function replica({
       clock,
       log: silent,
       meter,
-      isOpen: () => true,
-      onceChanged(wake) {
-        wakes.add(wake)
-        return () => wakes.delete(wake)
-      },
     },
   )
   const grow = (block: NextBlock = {}): Frame => {
@@ -96,9 +83,6 @@ function replica({
   const commit = (...frames: Frame[]): void => {
     write((writer) => frames.forEach((frame) => writer.apply(frame)))
     sharedStatus.announce(top())
-    const woken = [...wakes]
-    wakes.clear()
-    for (const wake of woken) wake()
   }
   const add = (block?: NextBlock): Frame => {
     const frame = grow(block)
@@ -112,7 +96,7 @@ function replica({
     assert.ok('items' in response, 'the head is held')
     return response.items
   }
-  return { chain, sharedStatus, meter, handler, wakes, grow, write, commit, add, request: query, items }
+  return { chain, sharedStatus, meter, handler, grow, write, commit, add, request: query, items }
 }
 
 function call(method: string, ...params: unknown[]): Record<string, unknown> {
@@ -145,7 +129,7 @@ const at = (frame: Frame): HeadContext => {
   return { position: 1, head, safe: head, finalized: head }
 }
 
-test('RpcHandler reads state at the block selected by tag, number or hash', async () => {
+test('TestHandler reads state at the block selected by tag, number or hash', async () => {
   const { add, items } = replica()
   add()
   const second = add()
@@ -192,7 +176,7 @@ test('a long batch reads one block despite commits between its calls', async () 
   assert.deepEqual(new Set(responses.map(result)), new Set(['0x1']))
 })
 
-test('a long batch restarts at the new head if a reorg removes its head', async () => {
+test('a long batch yields notHeld if a reorg removes its head', async () => {
   let reorganised = false
   const clock = busyClock(() => {
     if (reorganised) return
@@ -204,28 +188,18 @@ test('a long batch restarts at the new head if a reorg removes its head', async 
       writer.apply(grow({ parent: other }))
     })
   })
-  const { add, chain, grow, items, write } = replica({ clock })
+  const { add, chain, grow, request, write } = replica({ clock })
   add()
-  const responses = await items(Array.from({ length: 300 }, () => call('eth_getBalance', alice)))
+  const response = await request(Array.from({ length: 300 }, () => call('eth_getBalance', alice)))
   assert.ok(reorganised)
-  assert.deepEqual(new Set(responses.map(result)), new Set(['0x2']))
+  assert.deepEqual(response, { kind: 'notHeld' })
 })
 
-test('during a large reorg, gateway requests are rejected and direct requests wait', async () => {
-  const clock = createVirtualClock()
-  const { add, request, commit, grow, items, write } = replica({ clock })
+test('during a large reorg, no head is served', async () => {
+  const { add, request, write } = replica()
   const first = add()
   write((writer) => writer.setCatchingUpTo(2))
   assert.deepEqual(await request(call('eth_blockNumber'), { head: at(first) }), { kind: 'notHeld' })
-  const late = items(call('eth_blockNumber'))
-  await clock.advance(replicaRpcLimits.blockWaitMaxMs.value)
-  const { code, message } = error((await late)[0])
-  assert.equal(code, -32005)
-  assert.match(message, /reorg in progress/)
-  const waiting = items(call('eth_blockNumber'))
-  write((writer) => writer.setCatchingUpTo(undefined))
-  commit(grow())
-  assert.equal(result((await waiting)[0]), '0x2')
 })
 
 test('a gateway request is served at the head, safe and finalized blocks that it specifies', async () => {
@@ -394,23 +368,11 @@ test("a block above the announced head fails immediately with geth's errors", as
   assert.deepEqual(error(backwards), { code: -32602, message: 'invalid block range params' })
 })
 
-test('a request for an announced block waits for it, then reruns the whole batch', async () => {
+test('a call for a block that is only announced gets a retryable error while the rest of its batch succeeds', async () => {
   const { add, sharedStatus, items } = replica()
   add()
   sharedStatus.announce(2)
-  const responses = items([call('eth_blockNumber'), call('eth_getBalance', alice, '0x2')])
-  await settled()
-  add()
-  assert.deepEqual((await responses).map(result), ['0x2', '0x2'])
-})
-
-test('a call whose block arrives too late gets a retryable error while the rest of its batch succeeds', async () => {
-  const clock: VirtualClock = createVirtualClock()
-  const { add, sharedStatus, items } = replica({ clock })
-  add()
-  sharedStatus.announce(2)
   const responses = items([call('eth_getBalance', alice, '0x2'), call('eth_getBalance', alice, '0x1')])
-  await clock.advance(501)
   const [late, early] = await responses
   assert.equal(late?.kind, 'retry')
   assert.deepEqual(error(late), {
@@ -420,39 +382,12 @@ test('a call whose block arrives too late gets a retryable error while the rest 
   assert.equal(result(early), '0x1')
 })
 
-test('requests that time out waiting for a block leak nothing', async () => {
-  const clock = createVirtualClock()
-  const { add, sharedStatus, items, wakes } = replica({ clock })
-  add()
-  sharedStatus.announce(2)
-  const waiting = Array.from({ length: 10 }, () => items([call('eth_getBalance', alice, '0x2')]))
-  await clock.advance(WAIT_MS_MAX)
-  for (const [item] of await Promise.all(waiting)) assert.equal(item?.kind, 'retry')
-  assert.equal(wakes.size, 0)
-})
-
-test('X-Min-Block waits like an announced block', async () => {
-  const clock = createVirtualClock()
-  const { add, items } = replica({ clock })
-  add()
-  const responses = items(call('eth_blockNumber'), { minBlock: 2 })
-  await settled()
-  add()
-  assert.deepEqual((await responses).map(result), ['0x2'])
-  const tooLate = items([call('eth_blockNumber')], { minBlock: 9 })
-  await clock.advance(501)
-  assert.deepEqual(
-    (await tooLate).map(({ kind }) => kind),
-    ['retry'],
-  )
-})
-
 test('requests fail as not ready until the replica reaches the end of the feed', async () => {
   const chain = createChainBuilder()
   const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   sharedStatus.setApplied(7)
   sharedStatus.setFeedEnd(9)
-  const handler = createRpcHandler(
+  const handler = createTestHandler(
     { ...REPLICA_DEFAULTS, clientVersion: '', callGasMax: 1, callTimeMaxMs: 1, cacheBytes: 0 },
     {
       store: openStore(memoryKeyValue(), { compress: stored }),
@@ -461,11 +396,13 @@ test('requests fail as not ready until the replica reaches the end of the feed',
       clock: createVirtualClock(),
       log: silent,
       meter: createMeterRegistry(),
-      onceChanged: () => () => {},
     },
   )
   const body = utf8(JSON.stringify([call('eth_blockNumber'), 5]))
-  const response = await handler.handle(body, { signal: new AbortController().signal })
+  const response = await handler.handle(body, {
+    signal: new AbortController().signal,
+    head: at(chain.next()),
+  })
   assert.ok('items' in response)
   const message = 'not ready: catching up (at feed position 7 of 9), try again'
   assert.deepEqual(error(response.items[0]), { code: -32005, message })
@@ -473,44 +410,13 @@ test('requests fail as not ready until the replica reaches the end of the feed',
   assert.equal(error(response.items[1]).code, -32600)
 })
 
-test('a replica that starts over, or whose state may be wrong, refuses those reads except from a gateway', async () => {
+test("a replica serves a gateway's head while it starts over, has stopped following the feed, or may have wrong state", async () => {
   const { add, items, sharedStatus } = replica()
   const head = at(add())
-  const balance = call('eth_getBalance', alice, 'latest')
-  const number = call('eth_blockNumber')
 
-  sharedStatus.setConditions(['replica/catching-up'])
-  for (const read of [balance, number]) assert.match(error((await items(read))[0]).message, /^not ready/)
-  assert.equal(result((await items(balance, { head }))[0]), '0x1')
-
-  sharedStatus.setConditions(['feed/masters-differ'])
-  assert.match(error((await items(balance))[0]).message, /^the state of the replicas may be wrong/)
-  assert.equal(result((await items(number))[0]), '0x1')
-  assert.equal(result((await items(balance, { head }))[0]), '0x1')
-})
-
-test('a replica that has stopped following the feed is not ready, and serves callers only finalized blocks', async () => {
-  const { add, items, write, sharedStatus } = replica()
-  const finalized = refOf(add().block.header)
-  const head = at(add())
-  write((writer) => writer.setFinality({ safe: finalized, finalized, verified: finalized }))
-  const balanceAt = (block: string) => call('eth_getBalance', alice, block)
-
-  for (const code of ['replica/bad-frame', 'store/disk-low', 'feed/damaged', 'feed/stale'] as const) {
+  for (const code of ['replica/catching-up', 'feed/masters-differ', ...HALTING_CONDITIONS] as const) {
     sharedStatus.setConditions([code])
-    assert.ok(replicaNotReadyReason(sharedStatus, { draining: false, opened: true })?.includes(code), code)
-
-    const message = `not ready: this replica has stopped following the feed (${code}), try again`
-    for (const read of [call('eth_blockNumber'), balanceAt('latest'), balanceAt('0x2')])
-      assert.deepEqual(error((await items(read))[0]), { code: -32005, message })
-    assert.equal(result((await items(balanceAt('0x1')))[0]), '0x1')
-    assert.equal(result((await items(balanceAt('latest'), { head }))[0]), '0x2', "at a gateway's head")
-  }
-
-  // It still follows the feed, or no replica can get a newer head.
-  for (const code of ['replica/behind', 'feed/unreachable', 'feed/silent', 'feed/truncated'] as const) {
-    sharedStatus.setConditions([code])
-    assert.equal(result((await items(balanceAt('latest')))[0]), '0x2', code)
+    assert.equal(result((await items(call('eth_getBalance', alice, 'latest'), { head }))[0]), '0x1', code)
   }
 })
 
@@ -928,7 +834,7 @@ test('signing methods report an unknown account and are never forwarded', async 
   }
 })
 
-test('a direct trace by transaction gets a final error from a replica without the index', async () => {
+test('a trace by transaction gets a final error from a replica without the index', async () => {
   const { items } = replica({ holds: 'state' })
   for (const method of [
     'debug_traceTransaction',

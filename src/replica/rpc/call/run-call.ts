@@ -112,10 +112,6 @@ export interface CallResponse {
 /** The response to a call, or the signal that the call must wait for a block or run on a compute thread. */
 export type CallAttempt = CallResponse | BlockNotYetServed | OffloadRequired
 
-const FILTERS_UNSUPPORTED: RpcError = {
-  code: CODE.methodNotFound,
-  message: 'replicas do not support filters: send this request to a gateway',
-}
 /** The fallback for a call that misses state on a replica that has no way to fetch it. */
 const NO_MASTERS: Fallback = {
   reason: 'missing_state',
@@ -352,9 +348,8 @@ function handleNonLocal(call: Call, context: RpcContext): CallAttempt {
 
   const method = methodOf(call.method)
   if (method === undefined) return failure(call, unknownMethod(call))
-  if (method.where === 'filter') return failure(call, FILTERS_UNSUPPORTED)
 
-  // All other methods in the table need a node, which the gateway may reach through a master.
+  // All other methods in the table are for the gateway, or for a node, which the gateway may reach through a master.
   return forward(call, { reason: 'pending', error: NO_CLIENT }, context, { blocks: [] })
 }
 

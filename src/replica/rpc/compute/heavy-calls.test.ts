@@ -20,7 +20,7 @@ import { withView, type StoreWriter } from '#store/store.ts'
 import { stored } from '#store/testing/stored.ts'
 import type { ChannelMessage } from '#base/io/channel.ts'
 import { type Offload, createOffload } from './offload.ts'
-import { createRpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
+import { createTestHandler } from '#replica/testing/test-handler.ts'
 import { findNumber, ScanPaused } from '#replica/rpc/view/rpc-context.ts'
 import type { Handler, Methods } from '#replica/rpc/call/handler.ts'
 import { ResultPage } from '#replica/rpc/view/result-page.ts'
@@ -116,18 +116,12 @@ function replica(
   const offload: Offload = (call, ...rest) => (offloaded.push(call.params), wrapped(call, ...rest))
   /** Called before each later slice. */
   const hooks = { onTurn: (): void => {} }
-  const wakes = new Set<() => void>()
-  const onceMoved = (wake: () => void) => {
-    wakes.add(wake)
-    return () => wakes.delete(wake)
-  }
-  const handler = createRpcHandler(
+  const handler = createTestHandler(
     { ...OPTIONS, callTimeMaxMs },
     {
       ...deps,
       store,
       meter,
-      onceChanged: onceMoved,
       offload,
       nextTurn: (run) => setImmediate(() => (hooks.onTurn(), run())),
       isLowOnMemory,
@@ -137,7 +131,6 @@ function replica(
   const write = (change: (writer: StoreWriter) => void): void => {
     sharedStatus.setSequence(sharedStatus.sequence() + 1)
     store.commit(change)
-    for (const wake of wakes) wake()
   }
   const add = (): void => {
     const frame = chain.next()
@@ -145,12 +138,7 @@ function replica(
   }
   const request = (...calls: readonly object[]) => requestAs({}, ...calls)
   const requestAs = async (caller: Partial<RequestContext>, ...calls: readonly object[]) => {
-    const body = calls.map((call, id) => ({
-      jsonrpc: '2.0',
-      id,
-      ...('method' in call ? call : { method: 'eth_call', params: [call, 'latest'] }),
-    }))
-    const response = await handler.handle(utf8(JSON.stringify(body)), {
+    const response = await handler.handle(bodyOf(calls), {
       signal: new AbortController().signal,
       ...caller,
     })
@@ -188,6 +176,16 @@ function replica(
     openViews: () => views,
     servedHead,
   }
+}
+
+/** Encodes a batch. An item without a method is the transaction of an `eth_call`. */
+function bodyOf(calls: readonly object[]): Uint8Array {
+  const body = calls.map((call, id) => ({
+    jsonrpc: '2.0',
+    id,
+    ...('method' in call ? call : { method: 'eth_call', params: [call, 'latest'] }),
+  }))
+  return utf8(JSON.stringify(body))
 }
 
 test('a batch stops collecting large results under memory pressure', async () => {
@@ -352,25 +350,39 @@ test('a suspended call gets a share of a thread whose event loop is slow', async
 
 test('a suspended call starts again if a repair or a late fork changes what it may have read', async () => {
   type Replica = ReturnType<typeof replica>
-  const changes: readonly (readonly [(at: Replica) => void, number | undefined])[] = [
-    [({ write }) => write(() => {}), 1],
-    [({ write }) => write((writer) => writer.repair({ verdict: 'wrongBase' })), undefined],
-    [({ write }) => write((writer) => writer.repair({ copyNumberMin: 1 })), 2],
-    [({ sharedStatus }) => sharedStatus.incrementForksRevision(), 2],
-  ]
-  for (const [change, expected] of changes)
-    for (const isFromGateway of [false, true]) {
-      const at = replica()
-      at.add()
-      at.hooks.onTurn = () => {
-        at.hooks.onTurn = () => {}
-        if (!isFromGateway) at.add()
-        change(at)
-      }
-      const { numbers } = await at.requestAs(isFromGateway ? { head: at.servedHead() } : {}, HEAVY)
-      if (expected === undefined) assert.ok(!numbers.some(Number.isInteger), 'wrong state yields no result')
-      else assert.deepEqual(numbers, [isFromGateway ? 1 : expected])
+  type Change = (at: Replica, turn: number) => void
+
+  /** Returns the result of a call during which something changes in its first turn, or in every turn. */
+  const resultAfter = async (change: Change, when: 'once' | 'always') => {
+    const at = replica()
+    at.add()
+    let turn = 0
+    at.hooks.onTurn = () => {
+      if (++turn === 1 || when === 'always') change(at, turn)
     }
+    const response = await at.handler.handle(bodyOf([HEAVY]), {
+      signal: new AbortController().signal,
+      head: at.servedHead(),
+    })
+    if ('kind' in response) return response.kind
+    const [item] = response.items
+    return item?.kind === 'responded' ? Number(JSON.parse(item.json).result) : item?.kind
+  }
+
+  // A call starts again only once, so a second such change makes it give up.
+  const changes: readonly (readonly [Change, number | 'notHeld'])[] = [
+    [({ write }) => write(() => {}), 1],
+    [({ write }, turn) => write((writer) => writer.repair({ copyNumberMin: turn })), 'notHeld'],
+    [({ sharedStatus }) => sharedStatus.incrementForksRevision(), 'notHeld'],
+  ]
+  for (const [change, ifRepeated] of changes)
+    assert.deepEqual(
+      [await resultAfter(change, 'once'), await resultAfter(change, 'always')],
+      [1, ifRepeated],
+    )
+
+  const wrongBase: Change = ({ write }) => write((writer) => writer.repair({ verdict: 'wrongBase' }))
+  assert.ok(!Number.isInteger(await resultAfter(wrongBase, 'once')), 'wrong state yields no result')
 })
 
 test('a call with much to do before its first instruction never starts on the RPC thread', async () => {
@@ -449,7 +461,7 @@ test('a light call is not offloaded', async () => {
   assert.deepEqual((await request(LIGHT)).numbers, [1])
 })
 
-test('a batch restarts at the new head if a reorg removes its head during a suspended or offloaded call', async () => {
+test('a batch yields notHeld if a reorg removes its head during a suspended or offloaded call', async () => {
   for (const long of [HEAVY, { method: 'test_trace' }]) {
     let isReorged = false
     const reorgOnce = (): void => {
@@ -463,14 +475,15 @@ test('a batch restarts at the new head if a reorg removes its head during a susp
         writer.apply(next)
       })
     }
-    const { add, request, chain, write, hooks } = replica(
+    const { add, handler, chain, write, hooks } = replica(
       (real) =>
         (...given) => (reorgOnce(), real(...given)),
       (_, { head }) => head.head.number,
     )
     hooks.onTurn = reorgOnce
     add()
-    assert.deepEqual((await request(LIGHT, long)).numbers, [2, 2])
+    const response = await handler.handle(bodyOf([LIGHT, long]), { signal: new AbortController().signal })
+    assert.deepEqual([isReorged, response], [true, { kind: 'notHeld' }])
   }
 })
 
@@ -522,17 +535,17 @@ test('offloaded results count towards the batch response limit', async () => {
   )
 })
 
-test('a compute-only method waits for an announced block, and is forwarded if it needs a node', async () => {
+test('a compute-only method is retried for an announced block, and is forwarded if it needs a node', async () => {
   const { add, request, sharedStatus } = replica(undefined, (params, context) => {
     const selector = params === 'pending' ? ({ kind: 'tag', tag: params } as const) : TWO
     return findNumber(context, selector) ?? null
   })
   add()
   sharedStatus.announce(2)
-  const waiting = request({ method: 'test_trace', params: 2 })
-  await new Promise(setImmediate)
+  const [early] = (await request({ method: 'test_trace', params: 2 })).items
+  assert.deepEqual(early?.kind === 'retry' && [early.cause, early.block], ['early', 2])
   add()
-  assert.equal((await waiting).answers[0]?.result, 2)
+  assert.equal((await request({ method: 'test_trace', params: 2 })).answers[0]?.result, 2)
   const { items } = await request({ method: 'test_trace', params: 'pending' })
   assert.equal(items[0]?.kind, 'forward')
 })

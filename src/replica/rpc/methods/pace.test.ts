@@ -25,7 +25,7 @@ import {
   SLOTS,
   worldBuilder,
 } from '#store/testing/trie-world.ts'
-import { createRpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
+import { createTestHandler } from '#replica/testing/test-handler.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { SEEKS_MAX } from '#replica/rpc/view/rpc-context.ts'
 import { SCAN_TURN_MS } from '#replica/rpc/batch/batch-context.ts'
@@ -218,11 +218,10 @@ async function measure(body: object, threads: 'one' | 'two', store: Store = open
     heldMs = Math.max(heldMs, clock.nowMs() - startMs)
     return result
   }
-  const handler = createRpcHandler(OPTIONS, {
+  const handler = createTestHandler(OPTIONS, {
     ...deps,
     clock: { ...clock, sleep: async () => {} },
     store,
-    onceChanged: () => () => {},
     nextTurn: (run) => queueMicrotask(() => onRpcThread(run)),
     ...(threads === 'one'
       ? { sliceMs: Infinity }

@@ -8,7 +8,7 @@ import type { ReadTx } from '#base/io/storage/key-value.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { fromHex, toHex, utf8 } from '#base/lib/bytes.ts'
 import { responseText } from '#cluster/link/codec/response.ts'
-import { createRpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
+import { createTestHandler } from '#replica/testing/test-handler.ts'
 import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 import { quantityText } from '#ethereum/rpc/encode/encode.ts'
 import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
@@ -117,7 +117,7 @@ function openBlock(length: number) {
   const rowsReadBy = async (method: string): Promise<number> => {
     // Only a replay may rely on the cache, which its second run fills.
     const cacheBytes = /trace|callMany/.test(method) ? 1e6 : 0
-    const handler = createRpcHandler(
+    const handler = createTestHandler(
       { ...REPLICA_DEFAULTS, clientVersion: '', cacheBytes },
       {
         store,
@@ -126,7 +126,6 @@ function openBlock(length: number) {
         clock: createVirtualClock(),
         log: silent,
         meter: createMeterRegistry(),
-        onceChanged: () => () => {},
       },
     )
     const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params: calls[method] }))

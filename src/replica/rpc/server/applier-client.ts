@@ -8,25 +8,17 @@ import { Fault } from '#base/lib/fault.ts'
 import type { ApplierMethods, RpcThreadMethods } from '#store/progress/shared-status.ts'
 import { Channel, type ChannelMailbox } from '#base/io/channel.ts'
 
-export interface ApplierClientOptions {
-  /** Called for each commit with its head moves, after the listeners. */
-  readonly onCommit: (moves: readonly HeadMove[]) => void
-}
-
 export class ApplierClient {
   readonly #channel: Channel<RpcThreadMethods, ApplierMethods>
-  readonly #options: ApplierClientOptions
   readonly #opened = Promise.withResolvers<void>()
 
-  readonly #onceListeners = new Set<() => void>()
-  readonly #listeners = new Set<() => void>()
+  readonly #listeners = new Set<(moves: readonly HeadMove[]) => void>()
 
   #decided: readonly HeadContext[] = []
   #moves: readonly HeadMove[] = []
 
-  constructor(mailbox: ChannelMailbox, options: ApplierClientOptions) {
+  constructor(mailbox: ChannelMailbox) {
     this.#channel = new Channel(mailbox)
-    this.#options = options
     this.#channel.serve({
       update: (update) => {
         if (update.kind === 'opened') this.#opened.resolve()
@@ -40,16 +32,10 @@ export class ApplierClient {
     return this.#opened.promise
   }
 
-  /** Calls `listener` after each commit. Returns a function that removes it. */
-  onChange(listener: () => void): () => void {
+  /** Calls `listener` after each commit, with its head moves. Returns a function that removes it. */
+  onChange(listener: (moves: readonly HeadMove[]) => void): () => void {
     this.#listeners.add(listener)
     return () => this.#listeners.delete(listener)
-  }
-
-  /** Calls `listener` after the next commit only. Returns a function that removes it. */
-  onceChanged(listener: () => void): () => void {
-    this.#onceListeners.add(listener)
-    return () => this.#onceListeners.delete(listener)
   }
 
   /**
@@ -77,14 +63,9 @@ export class ApplierClient {
   }
 
   #onCommit(decided: readonly HeadContext[], moves: readonly HeadMove[]): void {
-    for (const listener of this.#onceListeners) listener()
-    this.#onceListeners.clear()
-
     this.#decided = decided
     this.#moves = [...this.#moves, ...moves].slice(-RETAINED_MOVES_MAX)
-    for (const listener of this.#listeners) listener()
+    for (const listener of this.#listeners) listener(moves)
     this.#decided = []
-
-    this.#options.onCommit(moves)
   }
 }

@@ -7,7 +7,7 @@ import { fromUtf8, joinParts, toHex, utf8 } from '#base/lib/bytes.ts'
 import { cacheMarkOf } from '#base/lib/cached-bytes.ts'
 import { silent } from '#base/io/logger.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
-import { type HttpResponse, bodyToBytes } from '#base/io/net/http.ts'
+import { bodyToBytes } from '#base/io/net/http.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import { blockJson } from '#ethereum/rpc/encode/block-bytes.ts'
 import { type Json } from '#ethereum/rpc/encode/encode.ts'
@@ -18,8 +18,8 @@ import type { StoreView } from '#store/store-view.ts'
 import { createChainBuilder, makeAddress, type NextBlock } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import { createReplicaHttpHandler } from './http-handler.ts'
-import { createRpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
+import { createTestPort } from '#service/replica/own-port/testing/test-port.ts'
+import { createTestHandler } from '#replica/testing/test-handler.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 
@@ -43,7 +43,7 @@ function replica(cacheBytes: number) {
   const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   sharedStatus.setReady()
   const meter = createMeterRegistry()
-  const handler = createRpcHandler(
+  const handler = createTestHandler(
     { ...REPLICA_DEFAULTS, clientVersion: '', callGasMax: 1, callTimeMaxMs: 5_000, cacheBytes },
     {
       store,
@@ -52,7 +52,6 @@ function replica(cacheBytes: number) {
       config: chain.genesis.config,
       clock: createVirtualClock(),
       log: silent,
-      onceChanged: () => () => {},
     },
   )
   const request = async (method: string, ...params: unknown[]): Promise<string> => {
@@ -75,21 +74,6 @@ function replica(cacheBytes: number) {
     assert.equal(item?.kind, 'encoded')
     return item.parts.filter((part) => typeof part !== 'string').filter((part) => cacheMarkOf(part))
   }
-  const handle = createReplicaHttpHandler({
-    rpcHandler: handler,
-    log: silent,
-    notReadyReason: () => undefined,
-    metrics: () => '',
-  })
-  const post = async (method: string, ...params: unknown[]): Promise<HttpResponse> =>
-    handle({
-      method: 'POST',
-      target: '/',
-      headers: { 'content-type': 'application/json' },
-      remote: '192.0.2.1',
-      body: utf8(JSON.stringify({ jsonrpc: '2.0', id: 9_007_199_254_740_000, method, params })),
-      signal: new AbortController().signal,
-    })
   const look = <T>(read: (storeView: StoreView) => T): T => {
     const storeView = store.view()
     try {
@@ -98,7 +82,7 @@ function replica(cacheBytes: number) {
       storeView.release()
     }
   }
-  return { request, cachedParts, chain, look, meter, post, store }
+  return { request, cachedParts, chain, look, meter, handler, store }
 }
 
 const response = (result: Json): string =>
@@ -231,10 +215,11 @@ test('after a reorg, a number resolves to the new block and the old block is unk
   assert.match(meter.render(), /cache_lookups_total\{outcome="miss"\} 4\n/)
 })
 
-test('a large response keeps its buffer until it is consumed, after which the buffer is reused', async () => {
-  const { request, chain, post, store } = replica(0)
+test('a large response keeps its buffer until it is consumed, after which the buffer is reused', async (t) => {
+  const { request, chain, handler, store } = replica(0)
   store.commit((writer) => writer.apply(chain.next(BUSY)))
-  const response = await post('eth_getBlockReceipts', '0x1')
+  const call = { jsonrpc: '2.0', id: 9_007_199_254_740_000, method: 'eth_getBlockReceipts', params: ['0x1'] }
+  const response = await createTestPort(t, handler).send({ body: utf8(JSON.stringify(call)) })
   assert.ok(response.taken !== undefined, 'the response uses a borrowed buffer')
   const text = await request('eth_getBlockReceipts', '0x1')
   assert.equal(fromUtf8(bodyToBytes(response)), text)

@@ -61,23 +61,7 @@ export async function openLink(
   { rpcHandler, store, applier }: { rpcHandler: RpcHandler; store: Store; applier: ApplierClient },
 ) {
   const { sharedStatus, clock, memory } = deps
-  const identity = store.identity()
-  if (identity === undefined) throw new Fault('replica/not-ready', 'the store has no identity')
-
-  const { cluster, chainId, genesisHash, generation, feed } = identity
-  const member: LinkServerOptions['member'] = {
-    cluster,
-    chainId: toJsonInteger(chainId),
-    genesisHash,
-    generation,
-    feed,
-    role: 'replica',
-    name: options.id,
-    streams: options.streams ?? 1,
-    holds: identity.holds,
-    keepsTrie: store.keepsTrie(),
-    isOnDemand: options.isOnDemand,
-  }
+  const member = memberOf(options, store)
 
   const { served } = rpcHandler
   const isLowOnMemory = (): boolean => memory?.isLowOnMemory() === true
@@ -138,4 +122,32 @@ export async function openLink(
       isLowOnMemory,
     },
   )
+}
+
+/**
+ * Describes the replica as its handshake does.
+ *
+ * @throws Fault replica/not-ready if the store has no identity yet
+ */
+export function memberOf(
+  options: Pick<ReplicaLinkOptions, 'id' | 'streams' | 'isOnDemand'>,
+  store: Store,
+): LinkServerOptions['member'] {
+  const identity = store.identity()
+  if (identity === undefined) throw new Fault('replica/not-ready', 'the store has no identity')
+
+  const { cluster, chainId, genesisHash, generation, feed } = identity
+  return {
+    cluster,
+    chainId: toJsonInteger(chainId),
+    genesisHash,
+    generation,
+    feed,
+    role: 'replica',
+    name: options.id,
+    streams: options.streams ?? 1,
+    holds: identity.holds,
+    keepsTrie: store.keepsTrie(),
+    isOnDemand: options.isOnDemand,
+  }
 }

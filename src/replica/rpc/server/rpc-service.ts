@@ -1,32 +1,27 @@
 /**
- * The service that runs on each RPC thread: receives the applier's notifications and serves HTTP, WebSocket
- * and link requests.
+ * The service that runs on each RPC thread: receives the applier's notifications and serves the requests of gateways.
  *
- * A new replica has no store until it has read its feed, and responds "not ready" until then. Afterwards,
- * requests are served from store views, and the link reports every change to the gateways.
+ * A new replica has no store until it has read its feed. Afterwards, requests are served from store views, and the link
+ * reports every change to the gateways.
  */
 import type { ChainConfig } from '#ethereum/chain/fork/rules.ts'
 import type { ChannelMailbox } from '#base/io/channel.ts'
 import type { Meter, RenderMetrics } from '#base/io/meter.ts'
-import type { HttpGate, HttpHandler } from '#base/io/net/http.ts'
 import type { Spools } from '#base/io/storage/spools.ts'
 import { orAborted } from '#base/lib/abort.ts'
-import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
+import { Fault } from '#base/lib/fault.ts'
 import type { Scope } from '#base/lib/scope.ts'
 import type { LocalReplica } from '#cluster/link/local.ts'
+import type { SoleReplica } from '#cluster/link/sole-replica.ts'
 import type { Draining, LinkServer } from '#cluster/link/server.ts'
 import { createRpcHandler, type RpcHandlerDeps } from '#replica/rpc/batch/rpc-handler.ts'
 import { createOffload } from '#replica/rpc/compute/offload.ts'
-import { createGate } from '#ethereum/rpc/server/gate.ts'
-import { createRetryCounter } from '#ethereum/rpc/server/retry-metrics.ts'
-import type { SocketDeps } from '#ethereum/rpc/subscriptions/socket/socket-session.ts'
 import { replicaNotReadyReason } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
 import { storedConfig } from '#store/stored-config.ts'
 import { ApplierClient } from './applier-client.ts'
-import { createReplicaHttpHandler } from './http-handler.ts'
 import { openLink, type ReplicaLinkDeps, type ReplicaLinkOptions } from './replica-link.ts'
-import { createWebSocketHandler } from './websocket-handler.ts'
+import { createSoleReplica } from './sole-replica.ts'
 
 export interface RpcServiceDeps
   extends ReplicaLinkDeps,
@@ -39,20 +34,18 @@ export interface RpcServiceDeps
   readonly spools?: Spools
   readonly applier: ChannelMailbox
   readonly meter: Meter
-  readonly renderMetrics: RenderMetrics
+  readonly renderMetrics?: RenderMetrics
+  /** Aborted if the store is damaged, and the thread goes on. The replica's own port then discards all results. */
+  readonly damaged?: AbortSignal | undefined
   /** The mailbox of the compute queue, if there are compute workers. */
   readonly compute?: ChannelMailbox | undefined
 }
 
 export interface RpcService {
-  /** The request handler for the HTTP server. */
-  readonly handle: HttpHandler
-  /** The dependencies of the WebSocket connections on the same port. */
-  readonly sockets: SocketDeps
-  /** The admission control, which runs before the HTTP handler, and delays a request at a resource limit. */
-  readonly gate: HttpGate
-  /** Called when a streamed response fails after the handler has returned. */
-  readonly onBroken: (cause: unknown) => void
+  /** The replica as the only member of the gateway behind its own port. */
+  readonly sole: SoleReplica
+  /** Returns why `/ready` must fail, or undefined if the replica is ready. */
+  notReadyReason(): string | undefined
   /** Returns the replica for a gateway in this thread (`GatewayDeps.local`), or undefined until the link is open. */
   readonly local: () => LocalReplica | undefined
   /** Resolves when the store is open or the scope is closed. */
@@ -72,13 +65,7 @@ export async function startRpcService(
 ): Promise<RpcService> {
   const { sharedStatus } = deps
   const isLowOnMemory = (): boolean => deps.memory?.isLowOnMemory() === true
-  const { delayed, responsesAborted } = declareMetrics(deps.meter)
-
-  const applier = new ApplierClient(deps.applier, {
-    onCommit(moves) {
-      if (store !== undefined && sharedStatus.isReady()) sockets.onHeadChange(store, moves)
-    },
-  })
+  const applier = new ApplierClient(deps.applier)
 
   const storeOpened = Promise.withResolvers<void>()
   scope.defer(() => storeOpened.resolve())
@@ -95,30 +82,21 @@ export async function startRpcService(
   const rpcHandler = createRpcHandler(options, {
     ...deps,
     store: readOnlyStore(requireStore),
-    isOpen: () => store !== undefined,
     config: storedConfig(deps.config, requireStore, sharedStatus),
-    onceChanged: (wake) => applier.onceChanged(wake),
     offload: deps.compute && createOffload(deps.compute, deps.spools),
     isLowOnMemory,
   })
-
-  const countRetry = createRetryCounter(deps.meter)
-  const gate = createGate(options, {
-    countRetry,
-    budget: deps.budget,
-    clock: deps.clock,
-    isLowOnMemory,
-    onWait: (reason) => delayed.add(1, { reason }),
-  })
-  const deadlineOf = (waitedMs = 0): number => deps.clock.nowMs() + options.requestTimeMaxMs - waitedMs
-  const sockets = createWebSocketHandler({ ...deps, rpcHandler, gate, deadlineOf }, scope)
 
   scope.spawn('open the link', async (signal) => {
     await orAborted(applier.opened, signal)
     if (signal.aborted) return
 
     store = deps.openStore()
-    scope.defer(() => rpcHandler.releaseIdleView())
+    scope.defer(() => {
+      // The store closes next, possibly before the replica's own port.
+      store = undefined
+      rpcHandler.releaseIdleView()
+    })
     storeOpened.resolve()
 
     if (draining) return
@@ -131,23 +109,18 @@ export async function startRpcService(
   })
 
   return {
-    handle: createReplicaHttpHandler({
-      rpcHandler,
-      log: deps.log,
-      callerKeyOf: gate.callerKeyOf,
-      deadlineOf,
-      condition: sharedStatus.shownCondition,
-      countRetry,
-      notReadyReason: () => replicaNotReadyReason(sharedStatus, { draining, opened: store !== undefined }),
-      awaitsState: sharedStatus.awaitsState,
-      metrics: deps.renderMetrics,
-    }),
-    sockets: sockets.deps,
-    gate,
-    onBroken(cause) {
-      responsesAborted.add(1)
-      deps.log.warn('streamed response aborted', { error: messageOf(cause), code: faultCode(cause) })
-    },
+    sole: createSoleReplica(
+      options.id,
+      {
+        ...deps,
+        rpcHandler,
+        applier,
+        store: () => (deps.damaged?.aborted ? undefined : store),
+        storeOpened: storeOpened.promise,
+      },
+      scope,
+    ),
+    notReadyReason: () => replicaNotReadyReason(sharedStatus, { draining, opened: store !== undefined }),
     local: () => link?.local,
     storeOpened: storeOpened.promise,
     drain() {
@@ -155,19 +128,6 @@ export async function startRpcService(
       return link?.drain() ?? { done: Promise.resolve() }
     },
   }
-}
-
-function declareMetrics(meter: Meter) {
-  const delayed = meter.counter(
-    'drover_replica_requests_delayed_total',
-    'Delayed requests: those that had to wait at a resource limit before they were processed, by reason.',
-    { reason: ['memory', 'caller_limit', 'body_limit'] },
-  )
-  const responsesAborted = meter.counter(
-    'drover_replica_responses_aborted_total',
-    'Aborted responses: streamed responses that failed before they were complete.',
-  )
-  return { delayed, responsesAborted }
 }
 
 /** Returns a store that delegates reads to `requireStore()`, so that it can exist before the real one. */

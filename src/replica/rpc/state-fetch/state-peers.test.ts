@@ -23,7 +23,7 @@ import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { valuesBefore } from '#ethereum/chain/delta/values-before.ts'
 import { dropInstances } from '#ethereum/revm/evm.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
-import { createRpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
+import { createTestHandler } from '#replica/testing/test-handler.ts'
 import {
   CANCELLED_BYTES,
   type ComputeJob,
@@ -205,10 +205,9 @@ function replica(exchanges?: Exchange[], applied = frames, joined?: FeedCursor, 
   startComputeWorker(OPTIONS, { ...deps, openStore: () => store, cancelled, queue: workerEnd })
   const [ours, theirs] = mailboxPair<ChannelMessage>()
   queue.addRpcThread(ours)
-  const handler = createRpcHandler(OPTIONS, {
+  const handler = createTestHandler(OPTIONS, {
     ...deps,
     store,
-    onceChanged: () => () => {},
     offload: createOffload(theirs),
     nextTurn: setImmediate,
   })

@@ -14,7 +14,6 @@ import { openSpools } from '#service/runtime/datadir/spools.ts'
 import { type TlsSettings, transportFor } from '#service/runtime/credentials/tls.ts'
 import { tracerFor, type TraceSettings } from '#service/runtime/telemetry/traces.ts'
 import { dropInstances, nativeEvmBytes } from '#ethereum/revm/evm.ts'
-import { withSockets } from '#ethereum/rpc/subscriptions/socket/sockets.ts'
 import { urlOf } from '#base/lib/url-format.ts'
 import { createClock } from '#base/io/node/clock/clock.ts'
 import { releaseWhenIdle, threadUsage } from '#base/io/node/memory/idle-release.ts'
@@ -22,7 +21,6 @@ import { collectGarbage, createHeapMemory, joinMemories } from '#base/io/node/me
 import { readShared } from '#base/io/node/memory/shared.ts'
 import { createRandom } from '#base/io/node/random/random.ts'
 import { createMailbox } from '#base/io/node/thread/mailbox.ts'
-import { createWebSocketServer } from '#base/io/node/web-socket/server.ts'
 import { createMemoryBudget } from '#base/io/memory-budget.ts'
 import { startMemoryGuard } from '#base/io/memory-guard.ts'
 import { createThreadMeter } from '#base/telemetry/node/process-meter.ts'
@@ -30,12 +28,14 @@ import type { Scope } from '#base/lib/scope.ts'
 import { createSharedStatus } from '#store/progress/shared-status.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { HttpListener } from '#base/io/net/http.ts'
-import { type RpcService, startRpcService } from '#replica/rpc/server/rpc-service.ts'
+import { startRpcService } from '#replica/rpc/server/rpc-service.ts'
 import { relayTo } from '#replica/state-sync/serve/relay.ts'
 import { Evidence } from '#replica/rpc/portable/evidence.ts'
 import { runThread } from '#service/runtime/threads/worker-entry.ts'
 import type { RepositoryOptions } from '#cluster/snapshot/options.ts'
 import { recordAccusation } from '#service/repair/accusation.ts'
+import type { OwnPortDeps } from '#service/replica/own-port/gateway.ts'
+import { createOwnPort } from '#service/replica/own-port/own-port.ts'
 import { storeOpener } from '#service/replica/reader-store.ts'
 
 export interface RpcThreadData {
@@ -123,6 +123,7 @@ await runThread('rpc', async ({ scope, onCommand, stop }) => {
   )
   await receiveSockets(data.sockets, port.receive, scope)
 
+  const budget = createMemoryBudget(threadMemory.read(), guard, () => link.streams)
   const service = await startRpcService(
     {
       ...options,
@@ -147,9 +148,8 @@ await runThread('rpc', async ({ scope, onCommand, stop }) => {
       log,
       meter,
       memory: guard,
-      budget: createMemoryBudget(threadMemory.read(), guard, () => link.streams),
+      budget,
       tracer: await tracerFor(options, 'drover-replica', { clock, log, meter, scope }),
-      renderMetrics: meter.render,
       nextTurn: setImmediate,
       compute: data.compute && createMailbox(data.compute),
     },
@@ -159,7 +159,10 @@ await runThread('rpc', async ({ scope, onCommand, stop }) => {
   // If the replica is already serving, listen only once the store is open. Otherwise this thread would reject
   // requests that the other threads could serve.
   if (sharedStatus.isReady()) await service.storeOpened
-  const close = await listen(service, scope)
+  const close = await listen(
+    { service, sharedStatus, clock, random, log, meter, memory: guard, budget },
+    scope,
+  )
 
   /**
    * Stops accepting requests from gateways at once, and from other callers after `noticeMs`. Ends the thread when
@@ -188,11 +191,10 @@ type Close = HttpListener['close']
  * Starts the HTTP server. The returned function stops accepting connections and gives open ones time to
  * finish.
  */
-async function listen(service: RpcService, scope: Scope): Promise<Close> {
-  const { host, port, bodyBytesMax, messageBytesMax } = options
+async function listen(deps: OwnPortDeps, scope: Scope): Promise<Close> {
+  const { host, port, bodyBytesMax } = options
   const shared = data.sharesPort ? { shared: 'reusePort' as const } : {}
-  const { budget } = service.sockets
-  const sockets = createWebSocketServer({ messageBytesMax, budget })
+  const { handle, gate, onBroken } = createOwnPort(options, deps, scope)
   const listener = await httpServerFor(options).listen(
     {
       kind: 'replica',
@@ -200,12 +202,12 @@ async function listen(service: RpcService, scope: Scope): Promise<Close> {
       host,
       port,
       bodyBytesMax,
-      budget,
-      gate: service.gate,
-      onBroken: service.onBroken,
+      budget: deps.budget,
+      gate,
+      onBroken,
       ...shared,
     },
-    withSockets(service.handle, service.sockets, sockets),
+    handle,
   )
 
   let closing: Promise<void> | undefined

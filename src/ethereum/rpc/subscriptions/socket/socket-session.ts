@@ -81,9 +81,9 @@ export interface SocketDeps {
    */
   readonly charge?: (body: Uint8Array) => Promise<RpcError | undefined>
   readonly events: ChainEvents
-  /** Undefined on a replica, which receives no pending transactions. */
+  /** Undefined at a replica's own port, which receives no pending transactions. */
   readonly pending?: PendingEvents | undefined
-  /** Undefined on a replica. */
+  /** Undefined at a replica's own port. */
   readonly clientSubscriptions?: ClientSubscriptions | undefined
   /** The methods that the caller's API key enables and denies. */
   readonly forwardLists?: ForwardLists | undefined
@@ -96,7 +96,7 @@ export interface SocketDeps {
    * Returns the error for a subscription that the gateway's options deny, or the caller's API key (`ofKey`).
    */
   readonly denialOf?: (call: Pick<Call, 'method' | 'params'>, ofKey: ForwardLists) => RpcError | undefined
-  /** Undefined on a replica, where a `syncing` subscription gets no notifications. */
+  /** Without it, a `syncing` subscription gets no notifications. */
   readonly watchSyncStatus?: WatchSyncStatus | undefined
   /**
    * Set on a gateway that shares its head with a group. Resolves with whether it obtains a read lease in
