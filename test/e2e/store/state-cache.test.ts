@@ -119,6 +119,16 @@ test('a new block expires only the keys that it changes, and only from that bloc
   assert.deepEqual(subject.uncached(0), ['slot 2 of 0'])
 })
 
+test('a view from before a reorg neither reads nor fills the cache of the new chain', NEEDS_ADDON, () => {
+  using subject = new Subject('the full state', CACHED_SLOTS_MAX)
+  subject.run({ kind: 'apply', edits: [{ who: 0, balance: 1, slots: [[0, 5]] }] })
+  subject.openView()
+  subject.run({ kind: 'reorg', edits: [{ who: 0, balance: 2, slots: [[1, 6]] }] })
+  subject.openView()
+
+  for (const view of [0, 1, 0]) subject.compare({ view, depth: 0 })
+})
+
 /** A store, and the state that it must have after each block. */
 class Subject {
   readonly #base: Base
