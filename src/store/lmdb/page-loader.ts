@@ -6,6 +6,7 @@
  * wait for the disk. It is a *miss*: it starts loading the page in the background and throws `WOULD_BLOCK`.
  */
 import { closeSync, existsSync, openSync, readSync } from 'node:fs'
+import { performance } from 'node:perf_hooks' // the global is a getter
 import { PageCache, type PageLoader } from '#base/io/storage/page-cache.ts'
 import { loadNative } from '#base/io/node/process/native-modules.ts'
 import { ifPossible } from '#base/io/node/disk/if-possible.ts'

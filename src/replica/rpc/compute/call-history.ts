@@ -26,6 +26,9 @@ const RECENT = 0xffff
 /** The lengths of an address and a function selector as hex text, with `0x`. */
 const ADDRESS_LENGTH = 42
 const SELECTOR_LENGTH = 10
+/** The bits of a shape's hash. With the 32 bits of a caller's key, they fill a number's 53. */
+const HASH_BITS = 21
+const FNV_PRIME = 0x01000193
 
 /**
  * How long the recent calls of a shape were:
@@ -36,11 +39,14 @@ const SELECTOR_LENGTH = 10
  */
 export type Length = 'unknown' | 'light' | 'medium' | 'mixed' | 'long'
 
+/** The result of {@link shapeOf}. */
+export type Shape = number
+
 export class CallHistory {
   /** For each shape, the histories of which calls were suspended, and which were long. */
-  readonly #shapes = new LRUCache<string, { suspended: number; long: number }>({ max: SHAPES_MAX })
+  readonly #shapes = new LRUCache<Shape, { suspended: number; long: number }>({ max: SHAPES_MAX })
 
-  lengthOf(shape: string): Length {
+  lengthOf(shape: Shape): Length {
     const bits = this.#shapes.peek(shape)
     if (bits === undefined) return 'unknown'
     if ((bits.long & RECENT) !== 0) return bits.long === ALL ? 'long' : 'mixed'
@@ -48,7 +54,7 @@ export class CallHistory {
   }
 
   /** Records that a call has needed this many slices. */
-  record(shape: string, slices: number): void {
+  record(shape: Shape, slices: number): void {
     const suspended = slices > 1 ? 1 : 0
     const long = slices > LONG_SLICES ? 1 : 0
 
@@ -65,26 +71,29 @@ export class CallHistory {
 }
 
 /**
- * Returns a key that is equal for similar calls: their method, contract, function selector and order of
- * magnitude in size. It includes the caller, so that one caller's long calls cannot send another's light
- * calls to the compute queue.
+ * Returns a key that is equal for similar calls: a hash of their method, contract, function selector and order
+ * of magnitude in size. The caller's key is kept whole, so that one caller's long calls cannot send another's
+ * light calls to the compute queue.
  */
-export function shapeOf({ method, params, requestText }: Call, callerKey: CallerKey): string {
+export function shapeOf({ method, params, requestText }: Call, callerKey: CallerKey): Shape {
   const first: unknown = Array.isArray(params) ? params[0] : undefined
   const { to, input, data } = (first ?? {}) as Readonly<Record<string, unknown>>
-  const size = Math.clz32(requestText.length)
 
-  // Use `join`, which copies the parts. A concatenation would refer to the sliced strings, and so keep the
-  // whole text of the request in memory.
-  return [
-    callerKey,
-    method,
-    prefixOf(to, ADDRESS_LENGTH),
-    prefixOf(input ?? data, SELECTOR_LENGTH),
-    size,
-  ].join()
+  let hash = Math.imul(Math.clz32(requestText.length), FNV_PRIME)
+  hash = hashPrefix(hash, method, method.length)
+  hash = hashPrefix(hash, to, ADDRESS_LENGTH)
+  hash = hashPrefix(hash, input ?? data, SELECTOR_LENGTH)
+
+  // Multiply once more, so that the last character reaches the highest bits.
+  return (callerKey ?? -1) * 2 ** HASH_BITS + (Math.imul(hash, 0x9e3779b1) >>> (32 - HASH_BITS))
 }
 
-function prefixOf(value: unknown, length: number): string {
-  return typeof value === 'string' ? value.slice(0, length) : ''
+/** Adds the first characters of a string to an FNV-1a hash. Ignores any other value. */
+function hashPrefix(hash: number, value: unknown, lengthMax: number): number {
+  if (typeof value !== 'string') return hash
+
+  let next = hash
+  for (let i = 0, end = Math.min(value.length, lengthMax); i < end; i++)
+    next = Math.imul(next ^ value.charCodeAt(i), FNV_PRIME)
+  return next
 }

@@ -32,7 +32,7 @@ import type { RevisionOf } from '#replica/rpc/view/revision.ts'
 import { openRenewingView, type RenewalDeps, type RenewingView } from '#replica/rpc/view/renewing-view.ts'
 import { DeadlineExceeded, HeadUnavailable, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
 import type { SharedViews } from '#replica/rpc/view/shared-view.ts'
-import { CallHistory, LONG_SLICES, shapeOf } from './call-history.ts'
+import { CallHistory, LONG_SLICES, type Shape, shapeOf } from './call-history.ts'
 import { MAY_OUTLAST_EVM_TIMEOUT } from './compute-queue.ts'
 import { WaitingJobs } from './waiting-jobs.ts'
 
@@ -163,7 +163,7 @@ export class SlicedCalls {
   }
 
   /** Records how long a call was, wherever it ran. */
-  record(shape: string, slices: number): void {
+  record(shape: Shape, slices: number): void {
     this.#history.record(shape, slices)
   }
 
@@ -332,7 +332,7 @@ interface Start {
 export class SlicedCall {
   readonly call: Call
   readonly callerKey: CallerKey
-  readonly shape: string
+  readonly shape: Shape
   readonly trials: Trials | undefined
   /** The slices that the call has run, and the memory that it held after the last one. */
   slices = 0
