@@ -3,7 +3,8 @@ import type { LimitTable } from '#base/lib/limit.ts'
 
 export const linkServerLimits = {
   linksMax: {
-    value: 256,
+    // A gateway's main thread and each of its workers open one. This is enough for a full group with 32 workers each.
+    value: 8_192,
     unit: 'connections',
     what: 'open links from gateways and tools',
     over: 'a new link is rejected',
