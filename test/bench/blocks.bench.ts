@@ -93,7 +93,9 @@ function warmUp(blocks: readonly Workload[], durationMs: number): void {
 function startGeth(): { send: Geth } & Disposable {
   const program = join(import.meta.dirname, '..', '..', '.peers', 'bin', 'geth-blocks')
   const cwd = join(import.meta.dirname, 'geth-blocks')
-  execFileSync('go', ['build', '-buildvcs=false', '-o', program, '.'], { cwd, stdio: 'inherit' })
+  // With the compiler flags of `setup:peers`, Go reuses the packages of its build of geth.
+  const flags = ['-buildvcs=false', '-gcflags=all=-dwarf=false']
+  execFileSync('go', ['build', ...flags, '-o', program, '.'], { cwd, stdio: 'inherit' })
   const child = spawn(program, { stdio: ['pipe', 'pipe', 'inherit'] })
   // The speed of a virtual core varies from second to second, and independently of the other cores.
   for (const pid of [process.pid, child.pid as number]) pin(pid, 0)

@@ -49,8 +49,8 @@ const SIZES = {
 
 /** The time from genesis to a bed's fork, which is long enough for the blocks that deploy the contracts. */
 const FORK_DELAY_SECONDS = 10_000
-/** From Amsterdam on, a payment to a new account pays for its state (EIP-8037). */
-const AMSTERDAM_TRAFFIC = { gas: 1_000_000n }
+/** From Amsterdam on, new accounts and slots cost much more gas (EIP-8037), and a swap can create dozens of slots. */
+const AMSTERDAM_TRAFFIC = { gas: 8_000_000n }
 
 /** What a deployment needs of a bed. */
 export interface Chain {

@@ -14,18 +14,19 @@ import {
 } from '#test/conformance/runner/recorded-block.ts'
 import { type Alloc, type BuiltBlock, Devnet, genesisJson, toHex as quantity } from '#test/e2e/geth/devnet.ts'
 import type { GethNode } from '#test/e2e/geth/node.ts'
-import { postText } from '#test/support/post-text.ts'
 import { testData } from '#test/support/prerequisites.ts'
 import '#test/support/wasm.ts'
 import { addNode, type Chain, keepBed, saveDatabase } from './bed.ts'
 import { word } from './calls.ts'
+import { sendAll } from './cpu.ts'
 import { bodyOf } from './requests.ts'
 
 /** Raise it with every change to the code that builds this bed. */
-const RECIPE_VERSION = 1
+const RECIPE_VERSION = 2
 /** The recorded blocks since Shanghai that have transactions, and a prestate with plain keys. The oldest is first. */
 const BLOCKS = [17666333, 18426253, 18988207, 19426587, 19932148, 19933122, 19934116, 22188088]
-const EMPTY_BLOCKS = 40
+const EMPTY_BLOCKS = 24
+const CONNECTIONS = 4
 
 export interface MainnetCall {
   readonly from: Hex
@@ -36,7 +37,7 @@ export interface MainnetCall {
 }
 
 export interface MainnetBed extends Chain {
-  /** The transactions that succeed as calls at each of `nextBlocks`. */
+  /** The transactions to contracts that succeed as calls at each of `nextBlocks`. */
   readonly calls: readonly MainnetCall[]
 }
 
@@ -50,7 +51,8 @@ export function openMainnetBed(log: (line: string) => void): Promise<MainnetBed>
     // Swaps have deadlines, so the chain has the time of the oldest block.
     let timestamp = Number(blocks[0]?.block.header.timestamp)
     const net = Devnet.open(scratch)
-    const genesis = { ...genesisJson(mergePrestates(blocks, codes)), timestamp: quantity(timestamp) }
+    const alloc = mergePrestates(blocks, codes)
+    const genesis = { ...genesisJson(alloc), timestamp: quantity(timestamp) }
     writeFileSync(net.genesisFile, JSON.stringify(genesis))
 
     const node = await addNode(net, ['--ipcdisable'])
@@ -58,15 +60,16 @@ export function openMainnetBed(log: (line: string) => void): Promise<MainnetBed>
       const produce = (): Promise<BuiltBlock> => net.produce({ timestamp: ++timestamp })
       await saveDatabase(net, await produce(), result)
 
+      // Two thirds of the transactions are plain payments, which nobody sends as calls.
+      const recorded = blocks.flatMap(callsOf).filter(({ to }) => alloc[to]?.code !== undefined)
       // A call that fails here, because of the merged state or this chain's time and id, would end too early.
-      const recorded = blocks.flatMap(callsOf)
       let calls = await succeeding(recorded, node)
       const nextBlocks: BuiltBlock[] = []
       while (nextBlocks.length < EMPTY_BLOCKS) {
         nextBlocks.push(await produce())
         calls = await succeeding(calls, node)
       }
-      log(`${calls.length} of ${recorded.length} transactions succeed as calls`)
+      log(`${calls.length} of ${recorded.length} calls of contracts succeed`)
       return { nextBlocks, calls }
     } finally {
       await node.stop('SIGKILL')
@@ -112,7 +115,7 @@ function callsOf({ file, block }: RecordedBlock): MainnetCall[] {
 }
 
 async function succeeding(calls: readonly MainnetCall[], node: GethNode): Promise<MainnetCall[]> {
-  const batch = `[${calls.map((call) => bodyOf(['eth_call', call, 'latest'])).join()}]`
-  const responses = JSON.parse(await postText(node.http, batch)) as object[]
-  return calls.filter((_, i) => 'result' in (responses[i] as object))
+  const bodies = calls.map((call) => bodyOf(['eth_call', call, 'latest']))
+  const responses = await sendAll({ server: 'geth', url: node.http }, bodies, CONNECTIONS)
+  return calls.filter((_, i) => 'result' in JSON.parse(String(responses[i]?.body)))
 }

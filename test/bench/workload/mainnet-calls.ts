@@ -1,14 +1,14 @@
 /** Measures recorded mainnet transactions as calls in rotation, which reach many more contracts than the mix does. */
 import type { BenchRow } from '#test/bench/bench.ts'
 import { toHex } from '#test/e2e/geth/devnet.ts'
-import { measureCpu, sendUntilWarm } from './cpu.ts'
+import { measureCpu, sendAll } from './cpu.ts'
 import { openMainnetBed } from './mainnet-bed.ts'
 import { bodyOf } from './requests.ts'
 import { type ChainPlan, reportRows, Rig } from './rig.ts'
 import { MIX } from './serving.ts'
 
-/** The processes are new, and get no other requests. */
-const WARM_UP_CPU_MS = 10_000
+/** As many as for the calls of the mix. */
+const WARM_UP_CALLS = 30_000
 
 /** @param plan.scale the number of rotations in a round */
 export async function measureMainnetCalls(
@@ -29,7 +29,11 @@ export async function measureMainnetCalls(
   }
 
   plan.log(`warming up with ${bed.calls.length} calls`)
-  await sendUntilWarm(rig.drovers, rotate, WARM_UP_CPU_MS)
+  while (rotations * bed.calls.length < WARM_UP_CALLS) {
+    const bodies = rotate()
+    await Promise.all(rig.drovers.map((server) => sendAll(server, bodies, MIX.connections)))
+  }
+
   const results = await measureCpu(rig.servers, {
     ...MIX,
     what,
