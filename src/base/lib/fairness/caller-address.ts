@@ -1,5 +1,9 @@
 /** Identifies the caller of a request by IP address, for per-caller limits. */
 import ipaddr from 'ipaddr.js'
+import { Generations } from '#base/lib/generations.ts'
+
+/** The memory for the callers that a resolver has found recently, which are a few thousand. */
+const RESOLVED_BYTES_MAX = 2 * 1024 * 1024
 
 type Address = ipaddr.IPv4 | ipaddr.IPv6
 
@@ -38,15 +42,27 @@ export function createCallerResolver(
     return networks.some(([base, bits]) => address?.kind() === base.kind() && address.match(base, bits))
   }
 
-  return ({ remote, headers }) => {
-    const forwarded = headers['x-forwarded-for']
-    if (forwarded === undefined) return callerAddress(remote)
-
-    // Walk back from the peer for as long as the address is a trusted proxy.
-    const hops = forwarded.split(',')
+  /** Walks back from the peer for as long as the address is a trusted proxy. */
+  const resolve = (remote: string, forwarded: string | undefined): string => {
+    const hops = forwarded?.split(',') ?? []
     let caller = remote
     while (hops.length > 0 && isProxy(caller)) caller = withoutPort(hops.pop() as string)
     return callerAddress(caller)
+  }
+
+  // Keep the results, because parsing addresses is slow, and the caller of each request is needed several times.
+  const resolved = new Generations<string>(RESOLVED_BYTES_MAX, ({ length }) => length)
+  return ({ remote, headers }) => {
+    const forwarded = headers['x-forwarded-for']
+    if (forwarded === undefined && !remote.includes(':')) return remote
+
+    const key = forwarded === undefined ? remote : `${remote} ${forwarded}`
+    const known = resolved.get(key)
+    if (known !== undefined) return known
+
+    const caller = resolve(remote, forwarded)
+    resolved.set(key, caller)
+    return caller
   }
 }
 

@@ -25,9 +25,15 @@ export async function protectListener(
   const names = new Set(['localhost', host, ...vhosts].map((name) => name.toLowerCase()))
   const checksHost = !names.has('*') && (await bindsLoopback(host))
 
+  // Remember the last `Host` that has passed, because nearly all requests have the same.
+  let knownHost: string | undefined
+
   const gate: Required<HttpGate> = {
     enter(head) {
-      const hostRejection = checksHost ? checkHost(head, names) : undefined
+      const given = head.headers['host']
+      const hostRejection = checksHost && given !== knownHost ? checkHost(head, names) : undefined
+      if (hostRejection === undefined) knownHost = given
+
       const reason = hostRejection ?? checkOrigin(head, origins)
       return reason === undefined ? inner?.enter(head) : plain(403, reason)
     },

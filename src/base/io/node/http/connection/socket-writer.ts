@@ -91,7 +91,9 @@ export class SocketWriter implements TurnWriter {
     this.#heldBytes = 0
     if (this.#isClosed) return
 
-    for (const piece of coalesceParts(held)) this.#enqueue(piece)
+    const [first] = held
+    if (held.length === 1 && first instanceof Buffer) this.#enqueue(first)
+    else for (const piece of coalesceParts(held)) this.#enqueue(piece)
     this.#writeRest()
   }
 

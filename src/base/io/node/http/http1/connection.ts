@@ -27,7 +27,7 @@ import type { RequestHead } from '#base/io/node/http/request.ts'
 import { append, releaseRead, retain } from '#base/io/node/http/retained-bytes.ts'
 import { lastResponse } from '#base/io/node/net/last-response.ts'
 import { coalesceParts } from '#base/io/node/net/pieces.ts'
-import { canBeginHead, checkHead, withoutUpgrade } from './head.ts'
+import { canBeginHead, checkHead, hasHeader, withoutUpgrade } from './head.ts'
 import { type Parsed, Parser } from './parser.ts'
 
 const NOTHING = Buffer.alloc(0)
@@ -218,12 +218,19 @@ export class Http1Connection implements Channel {
 
   end(parts: ByteParts, callbacks?: Current['callbacks']): void {
     const current = this.#current as Current
+    const { response } = current
+    current.callbacks = callbacks
+    response.on('finish', this.#onFinish)
+
+    // Pass ASCII text as it is. Node then joins it with the head, and encodes both as one piece.
+    const [text] = parts
+    const isAscii = parts.length === 1 && typeof text === 'string' && Buffer.byteLength(text) === text.length
+    if (isAscii) return void response.end(text, 'latin1')
+
     const pieces = coalesceParts(parts)
     const last = pieces.pop()
-    current.callbacks = callbacks
-
-    for (const piece of pieces) current.response.write(piece)
-    current.response.on('finish', this.#onFinish).end(last)
+    for (const piece of pieces) response.write(piece)
+    response.end(last)
   }
 
   upgrade({ headers, protocol, upgrade }: HttpUpgrade): void {
@@ -312,7 +319,7 @@ export class Http1Connection implements Channel {
       textBytes: 0,
       isYielding: false,
       // Node's parser expects to be discarded after an offer to upgrade.
-      needsNewParser: 'upgrade' in request.headers || headBytes > KEPT_HEAD_BYTES_MAX,
+      needsNewParser: hasHeader(request, 'upgrade') || headBytes > KEPT_HEAD_BYTES_MAX,
       callbacks: undefined,
       upgrade: undefined,
     }
@@ -331,8 +338,8 @@ export class Http1Connection implements Channel {
   #parseWholeHead(length: number): ReturnType<Parser['parse']> {
     const bytes = this.#unparsed
     const parsed = this.#parse(length)
-    const headers = typeof parsed === 'object' ? parsed.request.headers : {}
-    if (!('upgrade' in headers && 'transfer-encoding' in headers)) return parsed
+    if (typeof parsed !== 'object' || !hasHeader(parsed.request, 'upgrade')) return parsed
+    if (!hasHeader(parsed.request, 'transfer-encoding')) return parsed
     return this.#renewParser().parse(withoutUpgrade(bytes.subarray(0, length)))
   }
 

@@ -22,6 +22,15 @@ export function canBeginHead(bytes: Buffer): boolean {
   return HEAD_START.test(bytes.toString('latin1', 0, HEAD_START_BYTES))
 }
 
+/** Returns true if a request has a header. Unlike its `headers`, this builds no object. @param name in lower case */
+export function hasHeader({ rawHeaders }: IncomingMessage, name: string): boolean {
+  for (let i = 0; i < rawHeaders.length; i += 2) {
+    const given = rawHeaders[i] as string
+    if (given.length === name.length && given.toLowerCase() === name) return true
+  }
+  return false
+}
+
 /** Returns the bytes of a head without its `upgrade` headers. */
 export function withoutUpgrade(head: Buffer): Buffer {
   return Buffer.from(head.toString('latin1').replace(/\r\nupgrade:[^\r]*/gi, ''), 'latin1')

@@ -44,6 +44,7 @@ export class Parser extends Duplex {
     super({
       highWaterMark: Number.MAX_SAFE_INTEGER, // the connection applies backpressure
       read() {},
+      write: (chunk: Buffer, _encoding, done) => write([chunk], done),
       writev: (chunks, done) =>
         write(
           chunks.map(({ chunk }) => chunk as Buffer),
