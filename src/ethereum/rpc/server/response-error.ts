@@ -6,6 +6,7 @@ import type { ResponseText } from './response.ts'
 
 const ID_AT = '{"jsonrpc":"2.0","id":'.length
 const ERROR = ',"error":'
+const RESULT = ',"result":'
 const CODE = /"code":(-?\d+)/
 const BRACE = '}'.charCodeAt(0)
 /**
@@ -22,6 +23,10 @@ export function errorCodeIn(response: ResponseText): number | undefined {
     return mayBeError ? codeAfterId(response) : undefined
   }
   if ('next' in response) return undefined
+
+  // Look no further if the text before a result is a part of its own, as it is in a replica's thread.
+  const [first] = response
+  if (typeof first === 'string' && first.endsWith(RESULT)) return undefined
 
   let start = ''
   for (const part of response) {
