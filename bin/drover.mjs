@@ -1,6 +1,6 @@
 #!/usr/bin/env node
 /**
- * The `drover` executable. On Node 26 or newer it runs Drover in this process.
+ * The `drover` executable. On Node 26.6 or newer it runs Drover in this process.
  *
  * A checkout also works on an older Node, because `npm install` adds Node 26 to it (tools/binaries). This process
  * then stays as the parent and forwards signals. If it is killed, the IPC channel closes and the child stops.
@@ -12,7 +12,10 @@ import { existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 
-const NODE_MAJOR = 26
+/** Sockets are transferred to worker threads, which earlier releases of Node 26 cannot do. */
+const NODE_MIN = '26.6'
+const [major, minor] = process.versions.node.split('.').map(Number)
+const isSupported = major > 26 || (major === 26 && minor >= 6)
 const root = join(dirname(fileURLToPath(import.meta.url)), '..')
 const source = join(root, 'src', 'cli', 'main.ts')
 // A checkout runs its sources, but bundles them to start a whole cluster. The released package has only the bundle.
@@ -25,7 +28,7 @@ const checkoutNode =
     : join(root, 'node_modules', '.bin', 'node')
 
 if (!isCheckout && !existsSync(main)) requireBuild()
-else if (Number(process.versions.node.split('.')[0]) >= NODE_MAJOR) void import(pathToFileURL(main).href)
+else if (isSupported) void import(pathToFileURL(main).href)
 else if (isCheckout) runWithCheckoutNode()
 else requireNewerNode()
 
@@ -46,8 +49,8 @@ function runWithCheckoutNode() {
 
 function requireNewerNode() {
   const isUninstalled = isCheckout && !existsSync(join(root, 'node_modules'))
-  const remedy = `install Node ${NODE_MAJOR} (https://nodejs.org)${isUninstalled ? ', or run npm install first' : ''}`
-  console.error(`drover: Node ${NODE_MAJOR} or newer is required, but this is ${process.version}: ${remedy}`)
+  const remedy = `install Node 26 (https://nodejs.org)${isUninstalled ? ', or run npm install first' : ''}`
+  console.error(`drover: Node ${NODE_MIN} or newer is required, but this is ${process.version}: ${remedy}`)
   process.exit(1)
 }
 

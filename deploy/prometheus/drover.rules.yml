@@ -128,6 +128,7 @@ groups:
           or drover_replica_condition{code="trie/mismatch"} == 1
           or drover_replica_condition{code="replica/wrong-state"} == 1
           or drover_gateway_condition{code="gateway/head-stalled"} == 1
+          or drover_gateway_condition{code="gateway/replica-down"} == 1
           or drover_gateway_condition{code="gateway/replica-differs"} == 1
         for: 15s
         labels:
@@ -138,12 +139,14 @@ groups:
             {{- if eq $labels.code "trie/mismatch" }}{{ $labels.instance }}: the copy of the state does not match the state root: other replicas or the node serve state until it is repaired (trie/mismatch){{ end }}
             {{- if eq $labels.code "replica/wrong-state" }}{{ $labels.instance }}: the store does not match the state root, and no new copy of the state has helped: this replica is out of service (replica/wrong-state){{ end }}
             {{- if eq $labels.code "gateway/head-stalled" }}{{ $labels.instance }}: the served head is stalled although a newer head exists (gateway/head-stalled){{ end }}
+            {{- if eq $labels.code "gateway/replica-down" }}{{ $labels.instance }}: the replica in the gateway's process has failed, and is being restarted (gateway/replica-down){{ end }}
             {{- if eq $labels.code "gateway/replica-differs" }}{{ $labels.instance }}: one replica answers a request differently from the others and the node, so gateways avoid it (gateway/replica-differs){{ end }}
           description: |-
             {{- if eq $labels.code "replica/bad-frame" }}See the log for the reason; stop the master that published the frame, which drover status names, and start a new generation, or install a fixed release and remove the store's directory.{{ end }}
             {{- if eq $labels.code "trie/mismatch" }}The replica copies the state again; if it is based on a snapshot and has no source of state, create a new one from another replica.{{ end }}
             {{- if eq $labels.code "replica/wrong-state" }}The store is rebuilt once; if this persists, start a new generation if a master has published a wrong delta, or give the replica a correct source of state, and remove its data directory.{{ end }}
             {{- if eq $labels.code "gateway/head-stalled" }}Compare the releases and options of the replicas; see the gateway log for the reason.{{ end }}
+            {{- if eq $labels.code "gateway/replica-down" }}If it keeps failing, fix its error, which is in the log and in the gateway's /status.{{ end }}
             {{- if eq $labels.code "gateway/replica-differs" }}drover status names the replica, the request and the field; if its release and options are those of the others, rebuild its store.{{ end }}
           runbook: docs/reference/runbooks.md#droverreplicafaulty
       - alert: DroverGatewayGroupDown
@@ -161,7 +164,7 @@ groups:
             {{- if eq $labels.code "gateway/voters-gone" }}{{ $labels.instance }}: none of the gateways that may coordinate the group responds, and this one is not among them (gateway/voters-gone){{ end }}
           description: |-
             {{- if eq $labels.code "gateway/feed-missing" }}Configure the same replicas on all gateways. If that feed is permanently lost, run drover switch --force, or restart a gateway that has no --control.{{ end }}
-            {{- if eq $labels.code "gateway/no-lease" }}Check the quorum of the control store, and that each gateway can reach the advertised address (--listen, --advertise) of the others. With --processes alone, check that the machine is not overloaded.{{ end }}
+            {{- if eq $labels.code "gateway/no-lease" }}Check the quorum of the control store, and that each gateway can reach the advertised address (--listen, --advertise) of the others.{{ end }}
             {{- if eq $labels.code "gateway/voters-gone" }}Start one of the gateways that the log names, with the same --id. If all of them are gone for good, run drover switch --force, or wait for --voter-timeout if it is set.{{ end }}
           runbook: docs/reference/runbooks.md#drovergatewaygroupdown
       - alert: DroverDiskFull

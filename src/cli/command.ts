@@ -48,24 +48,34 @@ export function defineCommand<const T extends OptionTable>(
   definition: CommandHelp & {
     readonly options: T
     readonly limits?: LimitTable
-    run(parsed: Invocation<T>): Promise<void>
+    run(
+      parsed: Invocation<T>,
+      given: { readonly args: readonly string[]; readonly registry: Registry },
+    ): Promise<void>
   },
 ): Command {
   return {
     ...definition,
-    async run(args, registry) {
-      const sources = await readSources(definition, { args }, registry)
-      const parsed = { ...parseOptions<OptionTable>(definition.options, sources), cluster: sources.cluster }
-
-      const settings = { logLevel: 'warn', logFormat: 'auto', ...parsed.values }
-      await checkAddresses(definition.options, parsed, loggerFor(definition.name, settings))
-
-      if (WRITES_FOR_A_ROLE.includes(definition.name)) requireOwner(String(parsed.values['dataPath']))
-      if (parsed.values['mapBytes'] !== undefined) setMapSize(Number(parsed.values['mapBytes']))
-
-      await definition.run(parsed as ParsedOptions<T>)
-    },
+    run: async (args, registry) =>
+      definition.run(await invoke(definition, args, registry), { args, registry }),
   }
+}
+
+/** Parses and checks a command's options, and applies those that concern the whole process. @throws Fault options/* */
+export async function invoke<const T extends OptionTable>(
+  command: Pick<CommandHelp, 'name' | 'operands'> & { readonly options: T },
+  args: readonly string[],
+  registry: Registry,
+): Promise<Invocation<T>> {
+  const sources = await readSources(command, { args }, registry)
+  const parsed = { ...parseOptions<OptionTable>(command.options, sources), cluster: sources.cluster }
+
+  const settings = { logLevel: 'warn', logFormat: 'auto', ...parsed.values }
+  await checkAddresses(command.options, parsed, loggerFor(command.name, settings))
+
+  if (WRITES_FOR_A_ROLE.includes(command.name)) requireOwner(String(parsed.values['dataPath']))
+  if (parsed.values['mapBytes'] !== undefined) setMapSize(Number(parsed.values['mapBytes']))
+  return parsed as ParsedOptions<T>
 }
 
 /** Finds the command whose name begins `args`, and returns it with the remaining arguments. */

@@ -34,6 +34,7 @@ export const GATEWAY_CONDITIONS = [
   'gateway/no-full-state',
   'gateway/differs-from-node',
   'gateway/replica-differs',
+  'gateway/replica-down',
   'client/state-changed',
 ] as const satisfies readonly ConditionCode[]
 export type GatewayConditions = Conditions<(typeof GATEWAY_CONDITIONS)[number]>

@@ -1,4 +1,5 @@
 /** Options of `drover gateway`. */
+import { threadOptions } from '#ethereum/rpc/server/thread-options.ts'
 import { memoryOptions } from '#base/io/memory-guard.ts'
 import type { OptionTable, OptionValues } from '#base/lib/options.ts'
 import { gateOptions } from '#ethereum/rpc/server/gate.ts'
@@ -30,15 +31,15 @@ export const gatewayOptions = {
     group: 'JSON-RPC',
     help: 'Listen port; 0 picks a free port',
   },
+  ...threadOptions,
   processes: {
     flag: 'processes',
     type: 'integer',
-    default: '1',
     min: 1,
     max: 32,
     value: 'n',
     group: 'JSON-RPC',
-    help: 'Number of processes that serve the port, each on one core. They act as one gateway, with one head and one set of limits',
+    help: 'Another name for --rpc-threads',
   },
   lenientParams: {
     flag: 'lenient-params',

@@ -16,7 +16,7 @@ export async function followOptions<Table extends OptionTable>(
     given,
   }: { readonly role: 'gateway' | 'master'; readonly table: Table; readonly given: OptionValues<Table> },
   source: LiveSource,
-  runtime: Runtime,
+  runtime: Pick<Runtime, 'clock' | 'log' | 'scope'>,
 ): Promise<() => OptionValues<Table>> {
   let current = given
   const load = async (): Promise<void> => {
@@ -29,7 +29,7 @@ export async function followOptions<Table extends OptionTable>(
   }
 
   watchChanges([source.path], load, runtime)
-  // Load the file now too, because it may have changed since `given` was parsed. A gateway's worker process
+  // Load the file now too, because it may have changed since `given` was parsed. A gateway's worker
   // that replaces a failed one is given the values with which the gateway started.
   await reload(load, runtime.log)
   return () => current

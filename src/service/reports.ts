@@ -4,7 +4,6 @@
  * members.
  */
 import { resolve } from 'node:path'
-import type { ClusterContext } from '#service/cluster-file/machine.ts'
 import { describeSelf } from '#service/runtime/about.ts'
 import { ownBuild } from '#service/runtime/release.ts'
 import type { Runtime } from '#service/runtime/runtime.ts'
@@ -63,7 +62,7 @@ export async function serveReports(
   }: Pick<MemberReport, 'name' | 'role'> & {
     readonly disk?: DataDirectory
     readonly describe?: ReportPart
-    readonly cluster?: ClusterContext | undefined
+    readonly cluster?: { readonly file: { readonly path: string } } | undefined
   },
   runtime: Runtime,
 ): Promise<() => Promise<string>> {
@@ -196,8 +195,7 @@ function createCollector(ownReport: () => MemberReport, runtime: Runtime): () =>
 }
 
 /**
- * Lists the background jobs that keep failing. It reads them from the gauge, because the gauge also covers a
- * gateway's worker processes.
+ * Lists the background jobs that keep failing.
  */
 function failingJobsIn(metrics: MetricsSnapshot): string[] {
   const samples = metrics.filter(({ name }) => name === 'drover_job_failing').flatMap(samplesOf)

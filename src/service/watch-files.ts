@@ -35,7 +35,7 @@ export function watchFiles(
 export function watchChanges(
   paths: readonly string[],
   load: () => unknown,
-  { clock, log, scope }: Runtime,
+  { clock, log, scope }: Pick<Runtime, 'clock' | 'log' | 'scope'>,
 ): void {
   let seen = fingerprintOf(paths)
 

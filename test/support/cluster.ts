@@ -10,6 +10,7 @@ import type { RecordLog, TrimmableLog } from '#base/io/record-log/record-log.ts'
 import './wasm.ts'
 import { DroverProcess } from './drover-process.ts'
 import { freePort } from './free-port.ts'
+import { waitFor } from './wait.ts'
 
 export const NO_SECURITY: FeedSettings = {
   secret: undefined,
@@ -30,6 +31,7 @@ export const UNCACHED = { gatewayOptions: ['--cache-size', '0'] }
 
 /** Maximum number of replicas that start concurrently. With twenty at once, none would be ready in time. */
 const START_CONCURRENCY = 4
+const START_MS = 60_000
 
 export interface Cluster {
   readonly dir: string
@@ -76,6 +78,10 @@ export async function startCluster(options: {
   /** The address at which the gateway finds a master that listens at `link`. */
   readonly masterAddress?: (link: string) => string
   readonly gatewayOptions?: readonly string[]
+  /** Variables for the gateway's process. */
+  readonly gatewayEnv?: NodeJS.ProcessEnv
+  /** Runs the first replica in the gateway's process, which is then also that replica's `process`. */
+  readonly isCombined?: boolean
   /** Extra options for each replica, or a function of its index that returns them. */
   readonly replicaOptions?: readonly string[] | ((index: number) => readonly string[])
   /** Options for the last replica only. */
@@ -134,13 +140,17 @@ export async function startCluster(options: {
     )
     replicas.push({ process, link, url: `http://127.0.0.1:${port}` })
   }
+  const local = options.isCombined ? replicas[0] : undefined
   const gateway = new DroverProcess(
     'gateway',
     ...['--port', String(gatewayPort), '--replicas', replicas.map(({ link }) => link).join(',')],
     ...['--masters', masterLinks.map(options.masterAddress ?? String).join(','), ...common],
     ...(options.gatewayOptions ?? []),
-  )
-  const all = [gateway, ...replicas.map((replica) => replica.process), ...masters, feed]
+    ...(local === undefined ? [] : ['--', ...local.process.args]),
+  ).withEnv(options.gatewayEnv ?? {})
+  if (local !== undefined) local.process = gateway
+  const separate = replicas.filter((replica) => replica !== local).map(({ process }) => process)
+  const all = [gateway, ...separate, ...masters, feed]
   if (options.release !== undefined) for (const one of all) one.from(options.release)
 
   const stop = async (): Promise<void> => {
@@ -154,11 +164,9 @@ export async function startCluster(options: {
       await options.onFeed(log)
       await log.close()
     }
-    await Promise.all([
-      ...masters.map((master) => master.start()),
-      startInGroups(replicas.map(({ process }) => process)),
-      gateway.start(),
-    ])
+    await Promise.all([...masters.map((master) => master.start()), startInGroups(separate), gateway.start()])
+    // A gateway reports that it is ready without waiting for its replica.
+    if (local !== undefined) await waitFor('the replica', START_MS, () => fetch(`${local.url}/ready`))
   } catch (error) {
     const logs = all.map((process) => `--- ${process.args[0]}\n${process.log.slice(-3_000)}`).join('\n')
     await stop()

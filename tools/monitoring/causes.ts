@@ -173,6 +173,7 @@ export const CONDITION_ALERTS = {
     details:
       "The coordinator's log has [the load and its limit](../concepts/failures.md#following-the-node).",
   },
+  'gateway/replica-down': { alert: 'DroverReplicaFaulty' },
   'gateway/duplicate-id': { alert: 'DroverMisconfigured' },
   'gateway/feed-missing': {
     alert: 'DroverGatewayGroupDown',

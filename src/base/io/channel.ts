@@ -12,22 +12,17 @@ import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
 import type { Mailbox } from './mailbox.ts'
 
 /** The methods of one side. Arguments and results must survive a structured clone. */
-export type Methods<T> = { readonly [Name in keyof T]: (argument: never, handle: never) => unknown }
+export type Methods<T> = { readonly [Name in keyof T]: (argument: never) => unknown }
 export type NoMethods = Record<never, never>
 type ResultOf<Method extends (...all: never) => unknown> = Awaited<ReturnType<Method>>
 
-/** For each method whose result has buffers that should be moved instead of copied, lists those buffers. */
+/** For each method whose result has buffers or ports that move to the other thread, lists them. */
 type Transfers<T extends Methods<T>> = {
-  readonly [Name in keyof T]?: (result: ResultOf<T[Name]>) => readonly ArrayBuffer[]
+  readonly [Name in keyof T]?: (result: ResultOf<T[Name]>) => readonly object[]
 }
 
 /** A call of a method. The caller expects a reply only if it sets `id`. */
-type Request = {
-  readonly method: string
-  readonly argument: unknown
-  readonly id?: number
-  readonly handle?: unknown
-}
+type Request = { readonly method: string; readonly argument: unknown; readonly id?: number }
 type Reply = { readonly id: number; readonly result?: unknown; readonly error?: ReturnType<typeof serialize> }
 export type ChannelMessage = Request | Reply
 export type ChannelMailbox = Mailbox<ChannelMessage, ChannelMessage>
@@ -65,13 +60,13 @@ export class Channel<Own extends Methods<Own>, Remote extends Methods<Remote> = 
   /**
    * Calls a method of the other side.
    *
-   * @param handle a socket to duplicate into the other process. It stays open in this one.
+   * @param transfer the buffers, message ports and sockets of the argument that move to the other thread
    * @throws the error of the method, or the reason with which the channel was closed
    */
   request<Name extends keyof Remote & string>(
     method: Name,
     argument: Parameters<Remote[Name]>[0],
-    handle?: Parameters<Remote[Name]>[1],
+    transfer?: readonly object[],
   ): Promise<ResultOf<Remote[Name]>> {
     if (this.#closedBy !== undefined) return Promise.reject(this.#closedBy)
     this.#listen()
@@ -80,13 +75,17 @@ export class Channel<Own extends Methods<Own>, Remote extends Methods<Remote> = 
     const reply = Promise.withResolvers<never>()
     this.#pending.set(id, reply)
 
-    this.#mailbox.post({ method, argument, id, handle })
+    this.#mailbox.post({ method, argument, id }, transfer)
     return reply.promise
   }
 
   /** Calls a method without waiting for it. If it throws, that is an uncaught error on the other side. */
-  notify<Name extends keyof Remote & string>(method: Name, argument: Parameters<Remote[Name]>[0]): void {
-    this.#mailbox.post({ method, argument })
+  notify<Name extends keyof Remote & string>(
+    method: Name,
+    argument: Parameters<Remote[Name]>[0],
+    transfer?: readonly object[],
+  ): void {
+    this.#mailbox.post({ method, argument }, transfer)
   }
 
   /** Rejects the open calls and all later ones with `reason`, and stops serving. */
@@ -110,12 +109,12 @@ export class Channel<Own extends Methods<Own>, Remote extends Methods<Remote> = 
   }
 
   /** Runs the handler of an incoming call, and sends its result or error if the caller expects a reply. */
-  #handle({ method, argument, id, handle }: Request): void {
+  #handle({ method, argument, id }: Request): void {
     if (this.#closedBy !== undefined) return
 
-    const handler = this.#handlers[method as keyof Own] as (argument: unknown, handle: unknown) => unknown
+    const handler = this.#handlers[method as keyof Own] as (argument: unknown) => unknown
     if (id === undefined) {
-      handler(argument, handle)
+      handler(argument)
       return
     }
 
@@ -124,7 +123,7 @@ export class Channel<Own extends Methods<Own>, Remote extends Methods<Remote> = 
       this.#mailbox.post({ id, result }, this.#transfers[method as keyof Own]?.(result as never))
 
     try {
-      const result = handler(argument, handle)
+      const result = handler(argument)
       if (result instanceof Promise) result.then(succeed).catch(fail)
       else succeed(result)
     } catch (error) {

@@ -6,8 +6,8 @@ export interface Mailbox<Out, In> {
   /**
    * Sends a message.
    *
-   * @param transfer buffers of the message to transfer to the receiver; all others are copied
+   * @param transfer the buffers, ports and sockets of the message that move to the receiver; other buffers are copied
    */
-  post(message: Out, transfer?: readonly ArrayBuffer[]): void
+  post(message: Out, transfer?: readonly object[]): void
   onMessage(handler: (message: In) => void): void
 }

@@ -158,10 +158,6 @@ export const ERROR_SECTIONS = [
         cause: 'graceful shutdown timed out, so the process killed itself',
         remedy: 'check for a stalled disk or an overloaded machine',
       },
-      'process/exited': {
-        cause: 'a worker of a gateway with `--processes` exited before it had started',
-        remedy: 'see its log lines, and check the memory and process limits',
-      },
       'process/address-space': {
         cause:
           'a WebAssembly memory does not fit into [the address space](../production/requirements.md#address-space)',

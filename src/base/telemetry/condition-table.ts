@@ -310,11 +310,18 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'error',
   },
+  'gateway/replica-down': {
+    message: "the replica in the gateway's process has failed, and is being restarted",
+    resolved: "the replica in the gateway's process runs again",
+    remedy: "if it keeps failing, fix its error, which is in the log and in the gateway's /status",
+    ready: 'ready',
+    level: 'error',
+  },
   'gateway/no-lease': {
     message: 'the gateway cannot obtain a read lease, so it cannot serve the head of its group',
     resolved: 'the gateway obtains read leases again',
     remedy:
-      'check the quorum of the control store, and that each gateway can reach the advertised address (--listen, --advertise) of the others. With --processes alone, check that the machine is not overloaded',
+      'check the quorum of the control store, and that each gateway can reach the advertised address (--listen, --advertise) of the others',
     ready: 'unready',
     level: 'error',
   },

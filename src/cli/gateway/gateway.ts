@@ -13,18 +13,25 @@ import { embeddedMemberOptions } from '#cluster/control/server/options.ts'
 import { openScope } from '#base/lib/scope.ts'
 import { controlOptions } from '#service/options/roles/control.ts'
 import { commandOptions } from '#service/options/roles/gateway.ts'
-import { processLimits } from '#service/gateway/processes/limits.ts'
-import { defineCommand } from '#cli/command.ts'
+import { threadLimits } from '#service/serving/limits.ts'
+import { Fault } from '#base/lib/fault.ts'
+import { redactArgument } from '#base/lib/url-format.ts'
+import { defineCommand, invoke, type Registry } from '#cli/command.ts'
+import { type ReplicaInvocation, resolveInvocation } from '#service/replica/invocation.ts'
 import { runGateway } from '#service/gateway/gateway.ts'
+
+/** The flags that the replica takes from the gateway, unless it has its own. */
+const INHERITED = ['config', 'machine']
 
 export const gatewayCommand = defineCommand({
   name: 'gateway',
   description:
-    'Balances requests over the replicas that have the served head, and forwards to masters what only a node can serve. Gateways with the same control store share one head (docs/concepts/guarantees.md#one-head). The limits on gas, batches and log ranges are options of the replicas, and gateways adopt them.',
+    'Balances requests over the replicas that have the served head, and forwards to masters what only a node can serve. Gateways with the same control store share one head (docs/concepts/guarantees.md#one-head). The limits on gas, batches and log ranges are options of the replicas, and gateways adopt them. With `-- replica` and its options, the process also runs that replica, and reads from it without a network hop.',
+  operands: '[-- replica [its options]]',
   examples: [
     'drover gateway --join 127.0.0.1:8650',
     'drover gateway --replicas 127.0.0.1:8556 --masters 127.0.0.1:8641',
-    'drover gateway --join 127.0.0.1:8650 --processes 4',
+    'drover gateway --join 127.0.0.1:8650 -- replica --join 127.0.0.1:8650 --datadir ./r1',
     'drover gateway --join 127.0.0.1:8650 --control 127.0.0.1:8670',
     "drover gateway --join 127.0.0.1:8650 \\\n    --forward-methods jsTracers --deny-methods 'txpool_*'",
   ],
@@ -36,7 +43,7 @@ export const gatewayCommand = defineCommand({
     'secret-file',
     'host',
     'port',
-    'processes',
+    'rpc-threads',
     'https-cert',
     'upstreams',
     'keys',
@@ -56,10 +63,11 @@ export const gatewayCommand = defineCommand({
     ...gossipLimits,
     ...routingLimits,
     ...accessLimits,
-    ...processLimits,
+    ...threadLimits,
   },
-  async run(invocation) {
-    if (invocation.values.controlDataPath === undefined) return runGateway(invocation)
+  async run(invocation, given) {
+    const replica = await invokeReplica(invocation.operands, given)
+    if (invocation.values.controlDataPath === undefined) return runGateway(invocation, { replica })
 
     // Start the embedded member of the control store before the gateway, because the store may need it for a quorum.
     await using scope = openScope('embedded member')
@@ -67,6 +75,40 @@ export const gatewayCommand = defineCommand({
     const member = await startEmbeddedMember(invocation.values, scope)
     await member.untilJoined()
 
-    await runGateway(invocation, member.port)
+    await runGateway(invocation, { opened: member.port, replica })
   },
 })
+
+/**
+ * Parses the options after `-- replica`. Returns undefined if the gateway runs alone.
+ *
+ * @param args all arguments of `drover gateway`
+ * @throws Fault options/*
+ */
+async function invokeReplica(
+  operands: readonly string[],
+  { args, registry }: { readonly args: readonly string[]; readonly registry: Registry },
+): Promise<ReplicaInvocation | undefined> {
+  const [role, ...own] = operands
+  if (role === undefined) return undefined
+
+  // Require the `--`, because without it the replica's flags would have been parsed as the gateway's.
+  const gatewayArgs = args.slice(0, -operands.length)
+  if (role !== 'replica' || gatewayArgs.pop() !== '--')
+    throw new Fault(
+      'options/unknown',
+      `unexpected argument '${redactArgument(role)}'; see drover gateway --help`,
+    )
+
+  const { replicaCommandOptions: options } = await import('#service/options/roles/replica.ts')
+  const inherited = INHERITED.flatMap((flag) =>
+    findFlag(own, flag).length > 0 ? [] : findFlag(gatewayArgs, flag),
+  )
+  return resolveInvocation(await invoke({ name: 'replica', options }, [...inherited, ...own], registry))
+}
+
+/** Returns the arguments that set a flag with a value, or none. */
+function findFlag(args: readonly string[], flag: string): readonly string[] {
+  const at = args.indexOf(`--${flag}`)
+  return at >= 0 ? args.slice(at, at + 2) : args.filter((arg) => arg.startsWith(`--${flag}=`))
+}

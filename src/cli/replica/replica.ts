@@ -12,6 +12,7 @@ import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { syncLimits } from '#replica/sync/limits.ts'
 import { gossipLimits } from '#cluster/gossip/limits.ts'
 import { rpcLimits } from '#ethereum/rpc/server/limits.ts'
+import { threadLimits } from '#service/serving/limits.ts'
 import { defineCommand } from '#cli/command.ts'
 import { replicaCommandOptions } from '#service/options/roles/replica.ts'
 import { runReplica } from '#service/replica/replica.ts'
@@ -55,6 +56,7 @@ export const replicaCommand = defineCommand({
     ...genesisLimits,
     ...memoryLimits,
     ...traceLimits,
+    ...threadLimits,
   },
   run: runReplica,
 })

@@ -62,6 +62,8 @@ export interface GatewayReport {
   readonly leader: string | null
   readonly mismatch?: string | undefined
   readonly stopped?: StopReport | undefined
+  /** The error of the replica in the gateway's process, while that is down. */
+  readonly replicaError?: string | undefined
   readonly rules?: RulesReport | undefined
   readonly portable?: PortableReport | undefined
 }

@@ -48,6 +48,7 @@ const IMPACT_OF = {
   'feed/silent': 'member',
   'feed/stale': 'member',
   'gateway/duplicate-id': 'member',
+  'gateway/replica-down': 'member',
   'maintenance/overdue': 'member',
   'master/id-in-use': 'member',
   'master/client-syncing': 'member',

@@ -51,6 +51,8 @@ export interface VerdictInput {
   readonly dev: Pick<DevCapabilities, 'stopped'> | null
   readonly mismatch?: string | undefined
   readonly stopped?: StopReport | undefined
+  /** The error of a replica that is down in a gateway's process. */
+  readonly replicaError?: string | undefined
   readonly selfCheck?: SelfCheckReport | undefined
   readonly rules?: RulesReport | undefined
 }
@@ -493,14 +495,15 @@ function verdictOn(problem: Problem, affected: readonly MemberSummary[], facts: 
 /** Returns the texts of a member's worst condition. They are empty if there is no member or no condition. */
 function conditionTextsOf(
   member: MemberSummary | undefined,
-  { stopped }: Facts,
+  { stopped, replicaError }: Facts,
 ): Record<'message' | 'detail' | 'remedy', string> {
   const condition = member && worstOf(member)
   const [message = '', detail = ''] = condition?.message.split(': ') ?? []
 
   // A master that has stopped at a block reports a remedy that is more specific than the condition's.
   const stop = condition === conditionOf('fork/stopped') ? stopped : undefined
-  return { message, detail, remedy: stop?.text ?? condition?.remedy ?? '' }
+  const error = condition === conditionOf('gateway/replica-down') ? replicaError : undefined
+  return { message, detail: error ?? detail, remedy: stop?.text ?? condition?.remedy ?? '' }
 }
 
 /** Returns true if callers get different service at different gateways, or if any gateway sends its reads to a node. */

@@ -8,7 +8,7 @@
  * its body has arrived. An address that sends many requests which no key pays for is *flooding*, and its
  * responses are delayed.
  *
- * With `--processes`, several worker processes serve the port. Their *primary* process has the authoritative
+ * Several workers may serve the port. The gateway's main thread then has the authoritative
  * buckets, so a worker may have to ask it to *confirm* a cost before serving the request.
  */
 import type { SocketDeps } from '#ethereum/rpc/subscriptions/socket/socket-session.ts'
@@ -97,7 +97,7 @@ export interface GuardOptions {
 export interface GuardDeps {
   /** Undefined if the gateway requires no API key. */
   readonly accounts: Accounts | undefined
-  /** Set if other processes serve the same port. */
+  /** Set if other workers serve the same port. */
   readonly sharedLimits?: SharedLimits | undefined
   /** Set if other gateways may serve the same keys. */
   readonly groupLimits?: GroupLimits | undefined
@@ -281,7 +281,7 @@ export class Guard {
         return
       }
 
-      // Queue the message behind the earlier ones, so that they keep their order while the primary process
+      // Queue the message behind the earlier ones, so that they keep their order while the main thread
       // confirms their cost.
       const bytes = message.length + MESSAGE_OVERHEAD_BYTES
       addBacklog('unconfirmed', bytes)
@@ -449,7 +449,7 @@ export class Guard {
   }
 
   /**
-   * Charges an account for a body or a WebSocket message. In a worker, the primary process may have to confirm
+   * Charges an account for a body or a WebSocket message. In a worker, the main thread may have to confirm
    * the cost first.
    *
    * @param rejected the rejection that the gate has already decided on
@@ -480,7 +480,7 @@ export class Guard {
   /**
    * Adds a final cost to the usage counters and to the gateway group's bucket. Neither can be decreased
    * later, so call this only after any confirmation. The cost of a rejected request is also recorded for the
-   * primary process, to which no confirmation has charged it.
+   * main thread, to which no confirmation has charged it.
    */
   #settle(account: Account, cost: RequestCost): RequestCost {
     account.usage.units += cost.units
@@ -535,7 +535,7 @@ export class Guard {
   }
 
   /**
-   * Reserves a WebSocket with the primary process before it opens, so that the workers together cannot exceed
+   * Reserves a WebSocket with the main thread before it opens, so that the workers together cannot exceed
    * the key's limit. Returns the rejection, if there is one.
    */
   async #reserveSocket(
@@ -600,7 +600,7 @@ export class Guard {
   }
 }
 
-/** The cost of a request. It is a promise if the primary process has to confirm it. */
+/** The cost of a request. It is a promise if the main thread has to confirm it. */
 type Charged = RequestCost | Promise<RequestCost>
 type Rejected = RequestCost & { readonly rejection: Rejection }
 

@@ -1,14 +1,14 @@
 /**
- * Enforces the limits of API keys in a gateway of several processes: *workers* that serve requests, and one
- * *primary* that supervises them (docs/reference/gateway-processes.md). An *account* has the token bucket and
+ * Enforces the limits of API keys in a gateway of several *workers*, the threads that serve requests, with the help
+ * of its main thread (docs/reference/gateway-processes.md). An *account* has the token bucket and
  * the WebSocket count of one key, or of one address without a key. A request's cost is measured in *units*,
  * each of which takes one token.
  *
- * The primary has the authoritative accounts. A worker first checks a request against its own copy of the
- * account, and then asks the primary to confirm it.
+ * The main thread has the authoritative accounts. A worker first checks a request against its own copy of the
+ * account, and then asks the main thread to confirm it.
  *
- * A worker's bucket omits what other workers have spent since the primary's last reply. It therefore never
- * has fewer tokens than the primary's, and the worker can reject a request without asking. Each reply also
+ * A worker's bucket omits what other workers have spent since the main thread's last reply. It therefore never
+ * has fewer tokens than the main thread's, and the worker can reject a request without asking. Each reply also
  * grants a small allowance, which the worker may spend without asking and reports afterwards. All allowances
  * together are at most an eighth of the tokens that are left.
  */
@@ -30,7 +30,7 @@ export interface Spending extends AccountId {
   readonly sockets: number
 }
 
-/** A worker's request to the primary to confirm the cost of a JSON-RPC request, or of a new WebSocket. */
+/** A worker's request to the main thread to confirm the cost of a JSON-RPC request, or of a new WebSocket. */
 export interface Claim {
   readonly units: number
   readonly isSocket: boolean
@@ -42,7 +42,7 @@ export interface ClaimReply {
   /** The time until the bucket has enough tokens, or 0 if it has them now. */
   readonly waitMs: number
   readonly hasTooManySockets: boolean
-  /** The tokens that are left in the primary's bucket. */
+  /** The tokens that are left in the main thread's bucket. */
   readonly unitsLeft: number
   /** The units that the worker may now spend without asking. */
   readonly allowance: number
@@ -50,14 +50,14 @@ export interface ClaimReply {
 
 /** A worker's record of one account. */
 interface Ledger {
-  /** The units that have not been reported to the primary yet. */
+  /** The units that have not been reported to the main thread yet. */
   spent: number
   /** The units that may still be spent without asking, until `untilMs`. */
   allowance: number
   untilMs: number
 }
 
-/** The worker's side of the protocol: it spends allowances, and asks the primary for anything beyond them. */
+/** The worker's side of the protocol: it spends allowances, and asks the main thread for anything beyond them. */
 export class SharedLimits {
   readonly #ledgers = new Map<Account, Ledger>()
   readonly #deps
@@ -72,7 +72,7 @@ export class SharedLimits {
 
   /**
    * Confirms a cost that this worker has already deducted from its own bucket. Returns undefined if the
-   * primary need not be asked. Otherwise returns a promise of the primary's rejection, which resolves to
+   * main thread need not be asked. Otherwise returns a promise of the main thread's rejection, which resolves to
    * undefined if it agrees.
    */
   confirm(account: Account, claim: Claim): Promise<Rejection | undefined> | undefined {
@@ -94,7 +94,7 @@ export class SharedLimits {
     if (units > 0 && account.terms.rate !== undefined) this.#ledgerOf(account).spent += units
   }
 
-  /** Reports the account's new number of WebSockets to the primary at once. */
+  /** Reports the account's new number of WebSockets to the main thread at once. */
   socketsChanged(account: Account): void {
     this.#deps.report(this.#takeSpendingOf(account))
   }
@@ -110,7 +110,7 @@ export class SharedLimits {
     return all
   }
 
-  /** Sends a claim to the primary, and adopts the bucket level and the allowance of its reply. */
+  /** Sends a claim to the main thread, and adopts the bucket level and the allowance of its reply. */
   async #ask(account: Account, claim: Claim): Promise<Rejection | undefined> {
     const reply = await this.#deps.claim({ ...this.#takeSpendingOf(account), ...claim })
 
@@ -144,7 +144,7 @@ export class SharedLimits {
 }
 
 /**
- * The primary's side of the protocol: it keeps the authoritative counts. Workers are identified by their
+ * The main thread's side of the protocol: it keeps the authoritative counts. Workers are identified by their
  * index.
  */
 export class LimitAuthority {

@@ -16,7 +16,7 @@ interface Deps extends Pick<FiltersDeps, 'request' | 'clock'> {
   readonly members: Pick<FiltersDeps, 'settings'> & Pick<FilterRecordsDeps, 'links' | 'times'>
   readonly subscriptions: Subscriptions
   readonly random: Random
-  /** Set if the gateway has several processes. */
+  /** Set if the gateway has several workers. */
   readonly peers: FilterPeers | undefined
 }
 
@@ -30,7 +30,7 @@ export function createFilters({ members, subscriptions, request, peers, clock, r
   const records = createFilterRecords({ links, times, clock })
 
   /**
-   * Draws random ids until one maps to this process. In a gateway of several processes, a filter's id
+   * Draws random ids until one maps to this worker. In a gateway of several workers, a filter's id
    * determines which of them serves it.
    */
   const newId = (): string => {

@@ -1,7 +1,7 @@
 /**
- * Polling filters in a gateway of several worker processes (docs/reference/gateway-processes.md). A filter is
+ * Polling filters in a gateway of several workers (docs/reference/gateway-processes.md). A filter is
  * owned by the worker that its id maps to, and the other workers forward their calls to that owner. Its
- * *cursor*, the point up to which its changes were reported, therefore stays in one process, and polls on
+ * *cursor*, the point up to which its changes were reported, therefore stays in one thread, and polls on
  * different connections repeat no change. If the owner does not respond, a worker serves the filter from the
  * copy that the replicas store, as another gateway would.
  */

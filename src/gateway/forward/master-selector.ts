@@ -16,7 +16,7 @@
  *
  * With `--preconfirmations`, each caller has a node of its own instead, because nodes differ in their newest
  * flashblock, which is an early part of the next block. The choice follows from the caller's address, so it
- * is the same at every gateway, and in each of its worker processes. A node that fails or lags loses its
+ * is the same at every gateway, and in each of its workers. A node that fails or lags loses its
  * callers until it has kept up for a while, so that they do not switch back and forth with every block.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'

@@ -96,18 +96,18 @@ test('a longer body takes more places in the admission queue', () => {
 
 test('SlotAllocator lets workers use a whole limit and no more, however the load is spread and moves', async () => {
   const limit = 120
-  const processes = 4
-  const loads = fc.array(fc.constantFrom(0, 5, 30, 500), { minLength: processes, maxLength: processes })
+  const workers = 4
+  const loads = fc.array(fc.constantFrom(0, 5, 30, 500), { minLength: workers, maxLength: workers })
   const caller = fc.constantFrom(undefined, '192.0.2.1')
   await fc.assert(
     fc.property(fc.array(loads, { minLength: 1, maxLength: 4 }), caller, (phases, caller) => {
       const other = caller === undefined ? 'callerRequestsMax' : 'requestsInFlightMax'
-      const limits = { processes, requestsInFlightMax: limit, callerRequestsMax: limit, [other]: 1 }
+      const limits = { workers, requestsInFlightMax: limit, callerRequestsMax: limit, [other]: 1 }
       const allocator = new SlotAllocator(limits)
       for (const wanted of phases) {
         let held: number[] = []
         for (let beat = 0; beat < 4; beat++) {
-          held = wanted.map((own, i) => Math.min(own, allocator.grant(i).get(caller) ?? limit / processes))
+          held = wanted.map((own, i) => Math.min(own, allocator.grant(i).get(caller) ?? limit / workers))
           for (const [i, own] of wanted.entries())
             allocator.report(i, new Map([[caller, { held: held[i] as number, wanted: own }]]))
         }

@@ -41,8 +41,8 @@ export interface Handlers {
   /** Lists the contracts, functions and API keys whose calls needed a node most often in the last minute. */
   nodeConsumers(): readonly NodeConsumer[]
   /**
-   * Sets this worker process's limits on requests in flight to what the gateway's primary process has granted
-   * it. Returns how many it has in flight and how many it wants, from which the primary computes the next
+   * Sets this worker's limits on requests in flight to what the gateway's main thread has granted
+   * it. Returns how many it has in flight and how many it wants, from which the main thread computes the next
    * grants.
    */
   resizeSlots(grants: SlotGrants): SlotDemand

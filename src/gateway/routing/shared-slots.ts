@@ -1,7 +1,7 @@
 /**
- * Divides `--max-in-flight` and `--max-in-flight-per-caller` among a gateway's worker processes
- * (docs/reference/gateway-processes.md). A *slot* is the right to have one request in flight. Each worker can
- * always use an equal share, without asking. At each heartbeat, the primary process grants a busy worker what
+ * Divides `--max-in-flight` and `--max-in-flight-per-caller` among a gateway's workers
+ * (docs/reference/gateway-workers.md). A *slot* is the right to have one request in flight. Each worker can
+ * always use an equal share, without asking. At each heartbeat, the main thread grants a busy worker what
  * the others leave unused, so that a single connection can reach the whole limit.
  *
  * A grant does not reduce the other workers' shares. If they start to use those, the limit is exceeded by
@@ -17,16 +17,16 @@ export type SlotDemand = ByCaller<SlotUse>
 export type SlotGrants = ByCaller<number>
 
 /** Returns one worker's share of a limit. */
-export function shareOf(limit: number, processes: number): number {
-  return Math.ceil(limit / processes)
+export function shareOf(limit: number, workers: number): number {
+  return Math.ceil(limit / workers)
 }
 
-/** Computes the grants in the primary process. Workers are identified by their index. */
+/** Computes the grants in the main thread. Workers are identified by their index. */
 export class SlotAllocator {
   readonly #workers = new Map<number, { demand: SlotDemand; grants?: SlotGrants }>()
   readonly #limits
 
-  constructor(limits: Readonly<Record<'processes' | 'requestsInFlightMax' | 'callerRequestsMax', number>>) {
+  constructor(limits: Readonly<Record<'workers' | 'requestsInFlightMax' | 'callerRequestsMax', number>>) {
     this.#limits = limits
   }
 
@@ -39,14 +39,14 @@ export class SlotAllocator {
    * it wants more than half its share, provided that the other workers leave more than a share unused.
    */
   grant(worker: number): SlotGrants {
-    const { processes, requestsInFlightMax, callerRequestsMax } = this.#limits
+    const { workers, requestsInFlightMax, callerRequestsMax } = this.#limits
     const grants = new Map<string | undefined, number>()
     const own = this.#workers.get(worker)
     if (own === undefined) return grants
 
     for (const [caller, { held, wanted }] of own.demand) {
       const limit = caller === undefined ? requestsInFlightMax : callerRequestsMax
-      const share = shareOf(limit, processes)
+      const share = shareOf(limit, workers)
       const usesLittle = 2 * wanted <= share
       if (usesLittle) continue
 

@@ -85,7 +85,9 @@ export interface GatewayStatus {
   /** Transactions that the gateway tracks until a block includes them. */
   readonly pendingTransactions: number
   readonly selfCheck?: SelfCheckReport
-  /** With `--processes`: the worker processes that are running. */
+  /** The error of the replica in the gateway's process, while that is down. */
+  readonly replicaError?: string | undefined
+  /** The workers that are running, one in each RPC thread. */
   readonly workers?: readonly WorkerSummary[]
 }
 
@@ -93,7 +95,7 @@ export interface WorkerSummary {
   /** The worker's number, counted from 1. A replacement has the number of its predecessor. */
   readonly number: number
   readonly pid: number
-  readonly state: 'starting' | 'ready' | 'unready' | 'unresponsive' | 'draining'
+  readonly state: 'starting' | 'ready' | 'unready' | 'unresponsive'
   readonly connections: number
   readonly requests: number
   readonly isCoordinator: boolean

@@ -1,5 +1,5 @@
 /**
- * Builds the status of a gateway with several worker processes. The traffic is summed over all workers, and
+ * Builds the status of a gateway from those of its workers. The traffic is summed over all workers, and
  * the other fields come from the worker that responds.
  */
 import type { Source } from '#gateway/calls/origin.ts'
@@ -22,6 +22,7 @@ export interface Totals {
     | 'readsInLastMinute'
     | 'selfCheck'
     | 'workers'
+    | 'replicaError'
   >
   /** Requests in flight, by the address of the replica or master. */
   readonly inFlight: ReadonlyMap<string, number>
@@ -30,16 +31,17 @@ export interface Totals {
 /**
  * Adds up the statuses of the running workers.
  *
- * @param primary what only the process that supervises the workers knows, including the requests of the
+ * @param main what only the main thread knows, including the requests of the
  * workers that have exited
  */
 export function sumStatuses(
   statuses: readonly GatewayStatus[],
-  primary: {
+  main: {
     readonly id: string
     readonly upSeconds: number
     readonly requests: number
     readonly workers: readonly WorkerSummary[]
+    readonly replicaError?: string | undefined
   },
 ): Totals {
   const sum = (field: Summed): number => statuses.reduce((total, status) => total + status[field], 0)
@@ -47,9 +49,12 @@ export function sumStatuses(
   for (const member of statuses.flatMap(({ replicas, masters }) => [...replicas, ...masters]))
     inFlight.set(member.address, (inFlight.get(member.address) ?? 0) + member.inFlight)
 
+  const conditions = new Set(statuses.flatMap((status) => status.conditions))
+  if (main.replicaError !== undefined) conditions.add('gateway/replica-down')
+
   const fields = {
-    ...primary,
-    requests: primary.requests + sum('requests'),
+    ...main,
+    requests: main.requests + sum('requests'),
     inFlight: sum('inFlight'),
     requestsPerSecond: sum('requestsPerSecond'),
     failedInLastMinute: sum('failedInLastMinute'),
@@ -57,7 +62,7 @@ export function sumStatuses(
       requests: statuses.reduce((total, { recent }) => total + recent.requests, 0),
       failed: statuses.reduce((total, { recent }) => total + recent.failed, 0),
     },
-    conditions: [...new Set(statuses.flatMap(({ conditions }) => conditions))],
+    conditions: [...conditions],
     failingMethods: [...new Set(statuses.flatMap(({ failingMethods = [] }) => failingMethods))],
     selfCheck: sumSelfChecks(statuses),
     readsInLastMinute: sumReads(statuses.flatMap(({ readsInLastMinute }) => readsInLastMinute ?? [])),
@@ -74,12 +79,10 @@ export function withTotals(own: GatewayStatus, totals: Totals | undefined): Gate
     ...member,
     inFlight: inFlight.get(member.address) ?? 0,
   })
-  const isCoordinator = fields.workers?.some((worker) => worker.isCoordinator) === true
 
   return {
     ...own,
     ...fields,
-    group: own.group && { ...own.group, isCoordinator },
     replicas: own.replicas.map(counted),
     masters: own.masters.map(counted),
   }

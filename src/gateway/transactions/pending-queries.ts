@@ -38,7 +38,7 @@ export async function pendingNonce(
 ): Promise<ForwardResponse | undefined> {
   const { forward, tracker, sync } = deps
 
-  // If the gateway has several processes, first bring this one's copy of the tracker up to date.
+  // If the gateway has several workers, first bring this one's copy of the tracker up to date.
   if (sync !== undefined) await sync()
 
   // Request the nodes' heads too (`reportHeadFrom`), because a nonce may reveal a block that is not served

@@ -100,7 +100,7 @@ export function createRebroadcast(deps: Deps, scope: Scope): () => void {
   }
 
   // Start a round when a node returns. Only the process in which `startRound` is called for new heads has a
-  // timer, so the gateway's other processes do nothing.
+  // timer, so the gateway's other workers do nothing.
   scope.defer(
     masters.watch(() => {
       if (timer === undefined || !hasNodeReturned()) return

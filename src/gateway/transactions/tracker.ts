@@ -43,7 +43,7 @@ interface FinishedEntry extends Accepted {
   readonly replacedBy?: string | undefined
 }
 
-/** An update of a tracker, as data that can be sent to the gateway's other processes. */
+/** An update of a tracker, as data that can be sent to the gateway's other workers. */
 export type TrackerChange =
   | { readonly kind: 'accept'; readonly accepted: Accepted; readonly raw: string; readonly ageMs?: number }
   | {
@@ -54,10 +54,10 @@ export type TrackerChange =
     }
   | { readonly kind: 'rebroadcast'; readonly hash: string; readonly rejection: string | undefined }
 
-/** A tracker and the way to change it. The processes of one gateway each have a copy, and apply the same changes. */
+/** A tracker and the way to change it. The workers of one gateway each have a copy, and apply the same changes. */
 export interface Tracking {
   readonly tracker: TransactionTracker
-  /** Applies a change. With several processes, it resolves once a `sync` in any of them would find the change. */
+  /** Applies a change. With several workers, it resolves once a `sync` in any of them would find the change. */
   readonly commit: (change: TrackerChange) => Promise<void> | void
   /** Resolves once this copy has all changes that were committed before the call. Absent with a single process. */
   readonly sync?: (() => Promise<void>) | undefined

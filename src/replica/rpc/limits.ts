@@ -41,7 +41,7 @@ export const replicaRpcLimits = {
     value: 5,
     unit: 'attempts',
     what: 'RPC threads that may be replaced in a row, each failing within 30 s of the last restart',
-    over: 'the process exits',
+    over: 'the replica stops',
   },
   blockWaitMaxMs: {
     value: 500,

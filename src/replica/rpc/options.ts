@@ -1,4 +1,5 @@
 /** Options of `drover replica`. */
+import { threadOptions } from '#ethereum/rpc/server/thread-options.ts'
 import { PARTS } from '#ethereum/chain/part.ts'
 import { memoryOptions } from '#base/io/memory-guard.ts'
 import { floorOptions } from '#base/io/storage/disk-floor.ts'
@@ -63,15 +64,7 @@ export const replicaOptions = {
     group: 'JSON-RPC',
     help: 'Listen port; 0 picks a free port',
   },
-  rpcThreads: {
-    flag: 'rpc-threads',
-    type: 'integer',
-    default: '0',
-    min: 0,
-    max: 64,
-    group: 'JSON-RPC',
-    help: 'Number of RPC threads; 0 uses half the cores, at most 8',
-  },
+  ...threadOptions,
   computeThreads: {
     flag: 'compute-threads',
     type: 'integer',

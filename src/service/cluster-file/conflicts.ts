@@ -3,7 +3,6 @@
  * no two processes use the same port, directory, address or id.
  */
 import { type FileOptions, resolveOptions } from '#service/options/parse.ts'
-import { checkProcesses } from '#service/options/roles/gateway-workers.ts'
 import { parseGroupName } from '#service/options/roles/control.ts'
 import { checkEnodes, checkRethDatadir, checkServeMode } from '#service/options/roles/replica.ts'
 import { locationKind } from '#service/options/roles/snapshot.ts'
@@ -273,7 +272,6 @@ function checksOf({ topology, role, options }: Process): Record<string, () => un
     'prefer-node': () => checkMethodLists({ preferNode: values.preferNode }),
     'skip-self-check': () => checkMethodLists({ skipSelfCheck: values.skipSelfCheck }),
     costs: () => parseCosts(values.costs, values.forwardMethods),
-    [values.consistency === 'session' ? 'consistency' : 'max-memory']: () => checkProcesses(values),
     'trusted-proxies': () => checkProxies(values),
     group: () => parseGroupName(values.group),
     'cors-origins': () => parseCorsOrigins(values),

@@ -22,14 +22,13 @@ import type { GatewayValues } from '#service/options/roles/gateway.ts'
 import { watchFiles } from '#service/watch-files.ts'
 
 /**
- * The inputs of access control. A gateway with `--processes` serves requests in worker processes. A worker
- * does not call `openAccess`, but gets these inputs from the gateway's main process, the primary.
+ * The inputs of access control. The main thread calls `openAccess`, and the workers get these inputs from it.
  */
 export interface Access {
   /** Undefined without `--keys`. */
   readonly accounts: Accounts | undefined
-  /** Set only in a worker process, which shares the limits of API keys with the other workers. */
-  readonly sharedLimits?: SharedLimits
+  /** Set in a worker that shares the limits of API keys with other workers. */
+  readonly sharedLimits?: SharedLimits | undefined
   /** Appends a line to the audit log. Undefined without `--audit-log`. */
   readonly appendAudit: ((line: string) => void) | undefined
   /** Returns the usage of each API key, by name. */
@@ -46,7 +45,7 @@ export interface Access {
  */
 export async function openAccess(
   values: GatewayValues,
-  { metrics, onKeys }: { readonly metrics: GatewayMetrics; readonly onKeys?: (keys: ApiKeys) => void },
+  { metrics, onKeys }: { readonly metrics: GatewayMetrics; readonly onKeys: (keys: ApiKeys) => void },
   runtime: Runtime,
 ): Promise<Access> {
   const { keys, adminPort, httpsCertPath, httpsKeyPath } = values
@@ -59,7 +58,7 @@ export async function openAccess(
 
   const setKeys = (table: ApiKeys): void => {
     for (const change of accounts?.set(table) ?? []) audit?.keyChanged(change)
-    onKeys?.(table)
+    onKeys(table)
   }
   if (keys !== undefined) await followKeys({ ...values, keys }, setKeys, runtime)
 

@@ -10,7 +10,7 @@
  */
 import type { Runtime } from '#service/runtime/runtime.ts'
 import type { EdgeOptions } from '#service/options/roles/gateway.ts'
-import type { Serving } from './serving.ts'
+import type { MainThread } from './main-thread.ts'
 
 /** Time for a request that is already in transit on an idle connection. */
 const IDLE_GRACE_MS = 500
@@ -23,37 +23,26 @@ const FLUSH_MS = 1_500
 export async function drainGateway(
   reason: string,
   { drainDelayMs, drainTimeoutMs }: Pick<EdgeOptions, 'drainDelayMs' | 'drainTimeoutMs'>,
-  { serving, clock, log }: Pick<Runtime, 'clock' | 'log'> & { readonly serving: Serving },
+  { serving, clock, log }: Pick<Runtime, 'clock' | 'log'> & { readonly serving: MainThread },
 ): Promise<void> {
+  await serving.failReadiness()
+
   const isManaged = reason === 'SIGTERM'
   // Skip the delay if the gateway has no head yet. It has never been ready, so no load balancer sends it
   // requests.
   const delayMs = isManaged && serving.status()?.head ? drainDelayMs : 0
   const timeoutMs = isManaged ? drainTimeoutMs : Math.min(drainTimeoutMs, INTERRUPT_TIMEOUT_MS)
 
-  serving.failReadiness()
   if (delayMs > 0) {
     log.info('draining: /ready fails, and requests are still served', { delayMs })
     await clock.sleep(delayMs)
   }
 
-  await closeListeners(serving, { timeoutMs, hasTraffic: delayMs > 0 }, clock)
-}
-
-/**
- * Closes the listeners, and answers the requests that still wait after `timeoutMs` with an error (steps 2 and
- * 3 above).
- *
- * @param hasTraffic true if callers may still be sending requests, so that idle connections get a grace
- * period
- */
-export async function closeListeners(
-  serving: Pick<Serving, 'listeners' | 'answerWaiting'>,
-  { timeoutMs, hasTraffic }: { readonly timeoutMs: number; readonly hasTraffic: boolean },
-  clock: Runtime['clock'],
-): Promise<void> {
-  const grace = { graceMs: timeoutMs + FLUSH_MS, idleGraceMs: hasTraffic ? IDLE_GRACE_MS : 0 }
+  // Give idle connections a grace period only if callers may still be sending requests.
   const timeout = clock.after(timeoutMs, () => void serving.answerWaiting())
-  await Promise.all(serving.listeners.map((listener) => listener.close(grace)))
+  await serving.closeListeners({
+    graceMs: timeoutMs + FLUSH_MS,
+    idleGraceMs: delayMs > 0 ? IDLE_GRACE_MS : 0,
+  })
   timeout.cancel()
 }

@@ -1,4 +1,4 @@
-/** Wires up a gateway, which serves requests in this process or, with `--processes`, in worker processes. */
+/** Runs the process of a gateway, which may also run a replica (docs/reference/gateway-processes.md). */
 import { createRuntime, type Runtime } from '#service/runtime/runtime.ts'
 import { exportSaturation } from '#service/runtime/telemetry/saturation.ts'
 import { serveReports } from '#service/reports.ts'
@@ -10,17 +10,25 @@ import { prepareJoin } from '#service/gossip/join.ts'
 import { checkForwardLists } from '#gateway/calls/policy.ts'
 import { checkRpcPrefix } from '#gateway/auth/caller.ts'
 import { parseCorsOrigins } from '#ethereum/rpc/server/cors.ts'
-import { Fault } from '#base/lib/fault.ts'
+import { Fault, messageOf } from '#base/lib/fault.ts'
 import { type MaxLag, MAX_LAG_FORMS, parseMaxLag } from '#gateway/group/freshness.ts'
 import type { ReportPart } from '#cluster/status/reports/member-report.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
 import { splitThread } from '#base/io/net/transport.ts'
 import { drainGateway } from './drain.ts'
 import { commandOptions, type GatewayValues } from '#service/options/roles/gateway.ts'
-import { openPorts } from './ports.ts'
-import { startPrimary } from '#service/gateway/processes/primary.ts'
-import { checkProcesses } from '#service/options/roles/gateway-workers.ts'
-import { type ClusterAccess, type Serving, startGatewayIn } from './serving.ts'
+import { MainThread, type MainThreadDeps } from './main-thread.ts'
+import { processOptionsOf } from './process-options.ts'
+import { type GatewayMain, startGatewayMain } from '#gateway/main.ts'
+import { createGatewayMetrics } from '#gateway/metrics.ts'
+import { gatewayLimits } from '#gateway/limits.ts'
+import { createConditions } from '#base/telemetry/conditions.ts'
+import { createProcessMemory, reduceGcFrequency } from '#base/io/node/memory/memory.ts'
+import { lowerPriority, POOL } from '#base/io/node/thread/priority.ts'
+import { openScope } from '#base/lib/scope.ts'
+import { type ReplicaInvocation, STOP_MS } from '#service/replica/invocation.ts'
+import { LocalReplica } from '#service/replica/local-replica.ts'
+import { RpcThreads } from '#service/serving/rpc-threads.ts'
 import {
   checkGroupAddress,
   generateGatewayId,
@@ -30,17 +38,22 @@ import {
 import { checkMethodLists } from '#gateway/forward/prefer-node.ts'
 import type { Invocation } from '#service/cluster-file/machine.ts'
 
+/** Nice value of the thread pool, so that compressing large responses does not take CPU time from cheap reads. */
+const COMPRESSION_NICE = 10
+
 /**
  * Runs a gateway until the process is stopped.
  *
  * @param opened the internal port, if an embedded member of the control store has opened it already
+ * @param replica the options of the replica to run in this process, if any
  */
 export async function runGateway(
   { values: given, origins, cluster }: Invocation<typeof commandOptions>,
-  opened?: ProcessPort,
+  { opened, replica }: { readonly opened?: ProcessPort; readonly replica: ReplicaInvocation | undefined },
 ): Promise<void> {
   const values = {
     ...given,
+    ...processOptionsOf(given, replica?.values),
     id: given.id ?? (await generateGatewayId(given)),
     maxLag: readMaxLag(given.maxLagText),
     listSource: cluster && { path: cluster.file.path, machine: cluster.machine?.name, origins },
@@ -49,7 +62,6 @@ export async function runGateway(
   // Validate the options before anything starts. Each of these calls throws for an invalid one.
   checkForwardLists(values)
   checkMethodLists(values)
-  checkProcesses(values)
   parseCorsOrigins(values)
   checkRpcPrefix(values)
 
@@ -69,8 +81,15 @@ export async function runGateway(
   const isSeed = values.replicas.length === 0 && (opened ?? values.listen) !== undefined
   const discovers = values.join.length > 0 || isSeed
 
-  let started: Serving | undefined
+  let started: MainThread | undefined
+  let local: ReturnType<typeof startLocalReplica> | undefined
   const start = async (): Promise<Readonly<Record<string, unknown>>> => {
+    // Start the threads first, because they take longest.
+    const threads = new RpcThreads(
+      { ...values, roles: replica ? ['gateway', 'replica'] : ['gateway'] },
+      runtime,
+    )
+    local = replica && startLocalReplica({ replica, values }, threads, runtime)
     const port = await openPort()
 
     const describe = () => ({
@@ -94,43 +113,77 @@ export async function runGateway(
     const directory = openDirectory(values, discovered)
     const members = { directory, usesGossip: discovers }
 
-    const serve = values.processes === 1 ? serveAlone : startPrimary
-    const serving = await serve(values, { members, port, collectReports }, runtime)
+    const head = await startHead(values, { ...members, port }, runtime)
+    const replicaError = () => local?.error()
+    const serving = new MainThread(
+      values,
+      { ...members, threads: threads.forRole('gateway'), head, collectReports, replicaError },
+      runtime,
+    )
+    const urls = await serving.start()
+    await head.joined
     started = serving
 
-    exportSaturation('gateway', { gateway: values.processes }, runtime)
+    exportSaturation('gateway', { gateway: threads.count }, runtime)
     publishTrends(member, () => serving.takeUsageSamples(), runtime)
 
-    log.info('JSON-RPC server started', serving.urls)
-    return { ...serving.urls, address: port.address }
+    // Changing a V8 flag invalidates the compile cache, so leave that to a replica, whose threads load later.
+    if (replica === undefined) reduceGcFrequency(createProcessMemory({ maxBytes: values.memoryMaxBytes }))
+    await lowerPriority(POOL, COMPRESSION_NICE)
+
+    log.info('JSON-RPC server started', urls)
+    return { ...urls, address: port.address, replica: await local?.replica.opened }
   }
 
-  await runService(runtime, start, {
-    drain: async (reason) => started && drainGateway(reason, values, { serving: started, clock, log }),
-  })
+  // The gateway drains first, because its requests need the replica.
+  const drain = async (reason: string): Promise<void> => {
+    if (started !== undefined) await drainGateway(reason, values, { serving: started, clock, log })
+    if (reason === 'SIGTERM') await local?.replica.drain()
+  }
+  await runService(runtime, start, { drain, ...(replica && { stopMs: STOP_MS }) })
 }
 
-/** Serves requests in this process, without workers. */
-async function serveAlone(
+/** Starts the part of the gateway that chooses the head, alone or in its gateway group. */
+async function startHead(
   values: GatewayValues,
-  { members, port, collectReports }: ClusterAccess,
+  { port, ...members }: Pick<MainThreadDeps, 'directory' | 'usesGossip'> & { readonly port: ProcessPort },
   runtime: Runtime,
-): Promise<Serving> {
+): Promise<GatewayMain> {
+  const { transport, peers, clock, random, log, meter, secret, scope } = runtime
   const sharing = await openGroupConfig(values, port, runtime)
   const durableHead = await openDurableHead(values, 0, runtime)
-  const { directory, usesGossip } = members
-  const gateway = await startGatewayIn(runtime, values, { directory, usesGossip, sharing, durableHead })
-  const { urls, listeners } = await openPorts(values, gateway, { ...runtime, collectReports })
 
-  return {
-    urls,
-    listeners,
-    status: () => gateway.status(),
-    nodeConsumers: () => gateway.nodeConsumers(),
-    takeUsageSamples: () => gateway.takeUsageSamples(),
-    failReadiness: () => gateway.failReadiness(),
-    answerWaiting: () => gateway.answerWaiting(),
+  // Register the head's scope before the workers exist, so that it lasts while they finish their requests.
+  const headScope = openScope('head')
+  scope.spawn('serve the head', () => headScope.failed)
+  scope.defer(() => headScope.close())
+
+  return startGatewayMain(
+    { ...values, secret, requestsQueuedMax: gatewayLimits.requestsQueuedMax.value },
+    { ...members, sharing, durableHead, transport, peers, clock, random, log, meter },
+    headScope,
+  )
+}
+
+/** Starts the replica of this process. While it is down, `error` returns why, and the gateway has a condition. */
+function startLocalReplica(
+  { replica, values }: { readonly replica: ReplicaInvocation; readonly values: GatewayValues },
+  threads: RpcThreads,
+  runtime: Runtime,
+) {
+  const { log, meter } = runtime
+  const conditions = createConditions(['gateway/replica-down'], {
+    log,
+    gauge: createGatewayMetrics(meter).condition,
+  })
+  let error: string | undefined
+  const onState = (failure: unknown): void => {
+    error = failure === undefined ? undefined : messageOf(failure)
+    conditions.set('gateway/replica-down', error !== undefined, { error })
   }
+
+  const invocation = { ...replica, values: { ...replica.values, memoryMaxBytes: values.memoryMaxBytes } }
+  return { replica: new LocalReplica(invocation, { ...runtime, threads, onState }), error: () => error }
 }
 
 /**

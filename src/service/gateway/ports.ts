@@ -3,7 +3,6 @@ import { hostname } from 'node:os'
 import type { ControlSettings } from '#service/control/open.ts'
 import type { Runtime } from '#service/runtime/runtime.ts'
 import { withSockets } from '#ethereum/rpc/subscriptions/socket/sockets.ts'
-import { urlOf } from '#base/lib/url-format.ts'
 import { createWebSocketServer } from '#base/io/node/web-socket/server.ts'
 import { type HttpListener, type ServerCertificate } from '#base/io/net/http.ts'
 import { withoutCallers } from '#cluster/status/reports/member-report.ts'
@@ -14,29 +13,29 @@ import { Guard } from '#gateway/auth/guard.ts'
 import type { Gateway } from '#gateway/gateway.ts'
 import { parseCorsOrigins, socketOriginsOf } from '#ethereum/rpc/server/cors.ts'
 import { json } from '#ethereum/rpc/server/http.ts'
-import { type Access, openAccess } from './access.ts'
+import type { Access } from './access.ts'
 import type { GatewayValues } from '#service/options/roles/gateway.ts'
-import { gatewayIdOf } from '#service/options/roles/gateway-workers.ts'
-import type { ClusterAccess } from './serving.ts'
+import { shortenId } from '#gateway/group/short-id.ts'
 
 /** Matches the path of the page with facts about the chain, and captures its optional block hash. */
 const CHAIN_PAGE = /^\/status\/chain(?:\?block=(0x[\da-f]{64}))?$/
+/** The length to which a gateway's id is shortened in its reports of usage to the gateway group. */
+const ID_CHARACTERS_MAX = 45
 
-/**
- * Starts listening on the public port, and on the admin port if one is set.
- *
- * @param runtime also has `access` in a worker process (`--processes`), which gets the API keys and the
- * certificate from the gateway's main process
- * @returns the listeners, and their URLs as `http` and `admin`
- * @throws Fault options/*, disk/failed, net/port-in-use, net/listen-failed
- */
+interface PortsDeps extends Pick<Runtime, 'clock' | 'random' | 'listen'> {
+  readonly access: Access
+  /** Returns the reports of all members as JSON, for `/status/cluster`. */
+  readonly collectReports: () => Promise<string>
+}
+
+/** Starts a worker's listeners for the public port, and for the admin port if one is set. */
 export async function openPorts(
   values: GatewayValues,
   gateway: Gateway,
-  runtime: Runtime & Pick<ClusterAccess, 'collectReports'> & { readonly access?: Access },
-): Promise<{ urls: Record<string, string>; listeners: readonly HttpListener[] }> {
+  runtime: PortsDeps,
+): Promise<readonly HttpListener[]> {
   const { bodyBytesMax, messageBytesMax, adminHost, adminPort } = values
-  const access = runtime.access ?? (await openAccess(values, gateway, runtime))
+  const access = runtime.access
   const guard = createGuard(values, { access, gateway }, runtime)
   const { budget } = gateway.sockets
   const sockets = createWebSocketServer({ messageBytesMax, budget })
@@ -44,7 +43,7 @@ export async function openPorts(
 
   /** Returns the JSON-RPC handler, extended with `/status/cluster` and `/status/chain`. */
   const withStatusPages =
-    (collectReports: ClusterAccess['collectReports']): typeof rpc =>
+    (collectReports: PortsDeps['collectReports']): typeof rpc =>
     (request) => {
       if (request.method !== 'GET') return rpc(request)
       if (request.target === '/status/cluster') return collectReports().then((reports) => json(200, reports))
@@ -72,8 +71,7 @@ export async function openPorts(
     { ...common, ...listenOptions, gate: guard.gate(gateway.gate), origins: guard.origins },
     guard.handler(handlePublic),
   )
-  const http = urlOf(listener, certificate === undefined ? 'http' : 'https')
-  if (adminPort === undefined) return { urls: { http }, listeners: [listener] }
+  if (adminPort === undefined) return [listener]
 
   // Open the admin port. It checks no API keys or rate limits, serves each key's usage at `/keys`, and adds
   // the calls that have differed to `/status`.
@@ -90,25 +88,23 @@ export async function openPorts(
     { ...common, kind: 'gateway-admin', host: adminHost, port: adminPort },
     handleAdmin,
   )
-  return { urls: { http, admin: urlOf(admin) }, listeners: [listener, admin] }
+  return [listener, admin]
 }
 
 /** Creates the guard of the public port, which enforces API keys, origins and rate limits. */
 function createGuard(
   values: GatewayValues,
   { access, gateway }: { readonly access: Access; readonly gateway: Gateway },
-  { clock, random }: Runtime,
+  { clock, random }: PortsDeps,
 ): Guard {
   const { keys, adminPort, trustedProxies, rpcPrefix, audit: level } = values
   const { accounts, sharedLimits, appendAudit: append } = access
   const costs = parseCosts(values.costs, values.forwardMethods)
   const audit = append && createAudit({ level, costs }, { clock, append })
 
-  // Share the limits of API keys with other gateways only if there is a control store. Without one, the
-  // gateway group consists of this gateway's own worker processes, and its main process enforces the limits
-  // for them.
+  // Share the limits of API keys with the other gateways of the group, if there is one.
   const isShared = accounts !== undefined && (values as Partial<ControlSettings>).control !== undefined
-  const groupLimits = isShared ? new GroupLimits(gatewayIdOf(values), clock) : undefined
+  const groupLimits = isShared ? new GroupLimits(shortenId(values.id, ID_CHARACTERS_MAX), clock) : undefined
   if (groupLimits !== undefined) gateway.shareLimits(groupLimits)
 
   // With API keys or an admin port, the public port does not serve `/metrics` and `/status`.

@@ -39,6 +39,7 @@ import {
 } from '#store/lmdb/set-aside.ts'
 import { pageCache } from '#store/lmdb/page-loader.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { createDamageAlarm, raiseOnDamage, waitForDamage } from './damage-alarm.ts'
 import { openRefillable, openWatched } from './open-refillable.ts'
 import { startRepair, storesIn } from './repair.ts'
 import { type Pass, repeatPasses } from './scrub-schedule.ts'
@@ -332,7 +333,8 @@ test('after exitOnDamage, no thread can catch damage', async (t) => {
       script,
       `import { writeSync } from 'node:fs'
       import { isMainThread, Worker } from 'node:worker_threads'
-      import { exitOnDamage, openWatched } from '${import.meta.resolve('./open-refillable.ts')}'
+      import { exitOnDamage } from '${import.meta.resolve('./damage-alarm.ts')}'
+      import { openWatched } from '${import.meta.resolve('./open-refillable.ts')}'
       function read() {
         const kv = openWatched({ path: import.meta.dirname, mode: 'reader', durable: true })
         try { kv.read().get('logs', Uint8Array.of(0)) } catch { writeSync(1, 'caught') }
@@ -343,6 +345,24 @@ test('after exitOnDamage, no thread can catch damage', async (t) => {
     assert.match(stderr, /\[store\/damaged\]/)
     assert.deepEqual([signal, stdout, isMarked(path)], ['SIGKILL', '', true])
   }
+})
+
+test('after raiseOnDamage, callers are cut off before the read throws, and the alarm has the reason', async (t) => {
+  const path = await fill(newDirectory(t))
+  flipBit(path, 'logs')
+  await using scope = openScope('replica')
+  const alarm = createDamageAlarm()
+  const damaged = raiseOnDamage(alarm, scope)
+
+  const kv = openWatched({ path, mode: 'reader', durable: true })
+  scope.defer(() => kv.close())
+  const tx = kv.read()
+  scope.defer(() => tx.release())
+  assert.throws(
+    () => tx.get('logs', Uint8Array.of(0)),
+    () => damaged.aborted,
+  )
+  assert.match(await waitForDamage(alarm), /does not match its checksum/)
 })
 
 test('a wrong store is replaced, but its replacement only once that has been verified', async (t) => {

@@ -24,8 +24,12 @@ const POLL_INTERVAL_MS = 50
 /** If a command fails, the replica overwrites the command file with this prefix and the error. */
 const FAILED = 'failed: '
 
-/** Calls `drain` for each request, one at a time, until the process exits. The data directory must exist. */
-export function listenForDrain(dataPath: string, drain: () => Promise<void>, log: Logger): void {
+/**
+ * Calls `drain` for each request, one at a time, until the process exits. The data directory must exist.
+ *
+ * @returns a function that stops listening, which tells a sender that the replica has stopped
+ */
+export function listenForDrain(dataPath: string, drain: () => Promise<void>, log: Logger): () => void {
   const file = commandFile(dataPath)
   const handlePending = async (): Promise<void> => {
     if (ifPossible(() => readCommand(file)) !== COMMAND)
@@ -44,15 +48,20 @@ export function listenForDrain(dataPath: string, drain: () => Promise<void>, log
   // Discard a command that was meant for an earlier process.
   rmSync(file, { force: true })
 
-  // Never remove this handler, because the signal would then terminate the process.
   let lastRequest = Promise.resolve()
-  process.on(SIGNAL, () => {
+  const onSignal = (): void => {
     lastRequest = lastRequest.then(handlePending)
-  })
+  }
+  // Always leave a handler, because the signal would otherwise terminate the process.
+  if (process.listenerCount(SIGNAL) === 0) process.on(SIGNAL, () => {})
 
   // Publish the pid only now that the signal is handled.
   const release = lockFile(lockPath(dataPath))
-  process.once('exit', release)
+  process.on(SIGNAL, onSignal).once('exit', release)
+  return () => {
+    process.off(SIGNAL, onSignal).off('exit', release)
+    release()
+  }
 }
 
 /**

@@ -1,19 +1,15 @@
 /**
- * Starts and connects the threads of a replica: the applier, state sync, compute and RPC threads. The main
- * thread runs the *compute queue*, which assigns the calls that RPC threads offload to the compute threads.
- *
- * Each RPC thread has four connections. It receives its share of the internal port's sockets from the main
- * thread, exchanges messages with the applier and with the compute queue, and sends its metrics.
+ * Starts and connects the threads of a replica: the applier, state sync and compute threads, and its part in each RPC
+ * thread (`rpc-parts.ts`). The replica's main thread runs the *compute queue*, which assigns the calls that RPC threads
+ * offload to the compute threads.
  */
 import { availableParallelism } from 'node:os'
 import { memoryLimitBytes } from '#base/io/node/memory/memory.ts'
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
-import type { RpcThreadData } from '#service/replica/workers/rpc.ts'
 import type { ApplierThreadData } from '#service/replica/workers/applier.ts'
 import type { ComputeThreadData } from '#service/replica/workers/compute.ts'
 import { createSharedStatus } from '#store/progress/shared-status.ts'
 import { messageOf } from '#base/lib/fault.ts'
-import type { PortClaim } from '#base/io/node/net/port-claim.ts'
 import { createMailbox } from '#base/io/node/thread/mailbox.ts'
 import type { Scope } from '#base/lib/scope.ts'
 import {
@@ -23,24 +19,18 @@ import {
   createCancelFlag,
 } from '#replica/rpc/compute/compute-messages.ts'
 import { type ComputeQueue, createComputeQueue } from '#replica/rpc/compute/compute-queue.ts'
-import { createThreadChannel, type ThreadChannel } from '#base/io/node/net/thread-channel.ts'
-import { PORT_OF, type ServiceName } from '#cluster/net/handshake-machine.ts'
-import type { ProcessPort } from '#service/runtime/ports/port.ts'
-import { loadAddon } from '#service/runtime/wasm.ts'
 import { RestartPolicy } from '#base/lib/restart-policy.ts'
-import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import type { MissingStateFetcher } from './missing-state.ts'
 import type { Confirmer } from '#replica/rpc/portable/confirmer.ts'
 import { clearSpools } from '#service/runtime/datadir/spools.ts'
-import { THREAD_RESTART, openThreadSlot, type ThreadSlot } from './thread-slot.ts'
+import { THREAD_RESTART, openThreadSlot } from '#service/runtime/threads/thread-slot.ts'
+import { type RpcParts, type RpcPartsOptions, startRpcParts } from './rpc-parts.ts'
 import { portTo, spawnWriterThreads } from './writer-threads.ts'
 import { openThread, type Thread, type ThreadSpec } from '#service/runtime/threads/worker.ts'
-import { YOUNG_GENERATION_MB } from '#service/runtime/threads/young-generation.ts'
 import type { TraceSettings } from '#service/runtime/telemetry/traces.ts'
 import type { Runtime } from '#service/runtime/runtime.ts'
 import { exportSaturation } from '#service/runtime/telemetry/saturation.ts'
 
-const RPC_THREADS_MAX = 8
 const COMPUTE_THREADS_MAX = 64
 /** The heap limit of a compute thread. */
 const COMPUTE_HEAP_MB = 512
@@ -49,19 +39,10 @@ const COMPUTE_HEAP_MB = 512
  * responses, and keep the buffers of dead objects until it is full.
  */
 const COMPUTE_YOUNG_MB = 3
-/**
- * The limits of an RPC thread's young generation: a size in MB, and a share of the process's memory. The
- * lower of the two applies. A larger young generation saves no CPU.
- */
-const RPC_YOUNG = { mbMax: YOUNG_GENERATION_MB, share: 0.02 }
 
-export interface ReplicaThreadsOptions {
+export interface ReplicaThreadsOptions extends RpcPartsOptions {
   readonly replica: ApplierThreadData['options'] & TraceSettings
   readonly clientVersion: string
-  /** The public JSON-RPC port. */
-  readonly port: Pick<PortClaim, 'port' | 'canShare'>
-  /** The port for gateways and other members. */
-  readonly internalPort: ProcessPort
   /** The process's memory usage, which the main thread keeps current. */
   readonly memory: SharedArrayBuffer
   readonly sharedStatus: SharedArrayBuffer
@@ -69,32 +50,18 @@ export interface ReplicaThreadsOptions {
   readonly confirmer: Confirmer
 }
 
-export interface ReplicaThreads {
-  /** Stops accepting requests, finishes the open ones, and stops all RPC threads. */
-  drain(noticeMs: number): Promise<void>
-}
-
 /** Starts all threads of a replica, and resolves once they are running. They stop with the scope. */
 export async function startReplicaThreads(
   options: ReplicaThreadsOptions,
   { log, clock, meter, scope }: Pick<Runtime, 'log' | 'clock' | 'meter' | 'scope'>,
-): Promise<ReplicaThreads> {
-  const slotDeps = (restartsMax: number) => ({
-    clock,
-    log,
-    restarts: new RestartPolicy(THREAD_RESTART),
-    restartsMax,
-  })
-  const rpcDeps = slotDeps(replicaRpcLimits.threadRestartsMax.value)
+): Promise<RpcParts> {
   // Compute threads are restarted indefinitely. They run callers' heavy calls, and a call that runs out of
   // memory must not bring down the process, however often it is repeated.
-  const computeDeps = slotDeps(Number.POSITIVE_INFINITY)
+  const computeDeps = { clock, log, restarts: new RestartPolicy(THREAD_RESTART), restartsMax: Infinity }
 
-  const { replica, sharedStatus } = options
-  // Each RPC thread is one *stream* of the link to a gateway. There is only one unless threads can share the
-  // public port.
-  const streams = options.port.canShare ? rpcThreads(replica) : 1
-  exportSaturation('replica', { rpc: streams, compute: computeThreads(replica) }, { clock, meter, scope })
+  const { replica, clientVersion, sharedStatus, memory } = options
+  const pools = { rpc: options.rpcThreads.count, compute: computeThreads(replica) }
+  exportSaturation('replica', pools, { clock, meter, scope })
 
   const threads = trackThreads(scope)
   const startComputeThread = (kind: ComputeThreadKind): Promise<Thread> =>
@@ -117,56 +84,39 @@ export async function startReplicaThreads(
       },
     },
   })
+  scope.signal.throwIfAborted()
   clearSpools(replica)
 
   // Start the threads in parallel, which cuts the startup time to a third. LMDB's writer must open the store
   // first (store/lmdb), so the other threads wait for a message from the applier.
-  const data = { options: replica, sharedStatus, memory: options.memory }
+  const data = { options: replica, sharedStatus, memory }
   const { applier, stateSyncThread } = spawnWriterThreads(data, { meter, scope })
   // Wait for the state sync thread. It is the writer of the database into which the full state is downloaded,
   // and must open that database first.
   await stateSyncThread?.started
 
-  const { address, localAddress } = options.internalPort
-  const channels = new WeakMap<Thread, ThreadChannel>()
-  const startRpcThread = (slot: number): Promise<Thread> =>
-    threads.start(() => {
-      const channel = createThreadChannel(loadAddon())
-      const spec = rpcThreadSpec(options, {
-        queue,
-        channel,
-        meterPort: meter.connectThread(),
-        link: { address, localAddress, slot, streams },
-        applier: portTo(applier),
-        stateSyncPort: stateSyncThread && portTo(stateSyncThread),
-      })
-      return { ...spec, onStart: (thread) => channels.set(thread, channel) }
-    })
-
-  // Hand each incoming link connection to the RPC thread that it names. If that thread cannot take the socket, the
-  // main thread responds that the service is unavailable.
-  const slots: ThreadSlot[] = []
-  options.internalPort.divert((arrival) => {
-    const slot = PORT_OF[arrival.service as ServiceName] === 'link' ? slots[arrival.thread] : undefined
-    return slot !== undefined && channels.get(slot.thread())?.send(arrival) === true
+  /** Creates the message ports between the replica's threads and its part in one RPC thread. */
+  const connectPart = (closed: Promise<void>) => ({
+    ...data,
+    clientVersion,
+    meterPort: meter.connectThread(),
+    applier: portTo(applier),
+    stateSyncPort: stateSyncThread && portTo(stateSyncThread),
+    compute: computeThreads(replica) > 0 ? connectQueue(queue, closed) : undefined,
+    missingKeysPort: options.missingState?.connect(),
+    evidencePort: connectEvidence(options.confirmer),
   })
 
-  const rpcSlots = Array.from({ length: streams }, async (_, index) => {
-    slots[index] = await openThreadSlot(`rpc ${index}`, () => startRpcThread(index), rpcDeps, scope)
-  })
   const computeSlot =
     computeThreads(replica) > 0
       ? openThreadSlot('compute', () => startComputeThread('permanent'), computeDeps, scope)
       : undefined
-  await Promise.all([...rpcSlots, applier.started, computeSlot])
-
-  return {
-    async drain(noticeMs) {
-      for (const slot of slots) slot.detach()
-      for (const slot of slots) slot.thread().send({ kind: 'drain', noticeMs })
-      await Promise.all(slots.map((slot) => slot.thread().exited))
-    },
-  }
+  const [parts] = await Promise.all([
+    startRpcParts(options, connectPart, { clock, scope }),
+    applier.started,
+    computeSlot,
+  ])
+  return parts
 }
 
 interface TrackedThreadSpec extends ThreadSpec {
@@ -204,59 +154,15 @@ function trackThreads(scope: Scope) {
   }
 }
 
-interface RpcThreadLinks extends Pick<RpcThreadData, 'meterPort' | 'link' | 'applier' | 'stateSyncPort'> {
-  readonly queue: ComputeQueue
-  readonly channel: ThreadChannel
-}
-
-/** Creates the message ports of a new RPC thread, and returns the specification with which to start it. */
-function rpcThreadSpec(options: ReplicaThreadsOptions, links: RpcThreadLinks): TrackedThreadSpec {
-  const { queue, channel, meterPort, link, applier, stateSyncPort } = links
-  const { replica, clientVersion, sharedStatus, memory, port } = options
-
-  const computeChannel = computeThreads(replica) > 0 ? new MessageChannel() : undefined
-  const missingKeysPort = options.missingState?.connect()
-  const evidencePort = connectEvidence(options.confirmer)
-  const removeFromQueue = computeChannel && queue.addRpcThread(createMailbox(computeChannel.port1))
-
-  const data = {
-    options: { ...replica, port: port.port },
-    clientVersion,
-    sharedStatus,
-    memory,
-    meterPort,
-    applier,
-    link,
-    sockets: channel.end,
-    compute: computeChannel?.port2,
-    missingKeysPort,
-    evidencePort,
-    stateSyncPort,
-    sharesPort: port.canShare,
-  } satisfies RpcThreadData
-
-  return {
-    name: `rpc ${link.slot}`,
-    entry: threadFile('rpc'),
-    resourceLimits: {
-      maxYoungGenerationSizeMb: Math.min(RPC_YOUNG.mbMax, Math.ceil(RPC_YOUNG.share * memoryMb(replica))),
-    },
-    data,
-    transfer: [
-      meterPort,
-      applier,
-      stateSyncPort,
-      computeChannel?.port2,
-      missingKeysPort,
-      evidencePort,
-      channel.end,
-    ].filter((one) => typeof one === 'object'),
-    onExit() {
-      removeFromQueue?.()
-      computeChannel?.port1.close()
-      channel.close()
-    },
-  }
+/** Creates the port through which an RPC thread offloads calls, until `closed` resolves. */
+function connectQueue(queue: ComputeQueue, closed: Promise<void>): MessagePort {
+  const { port1, port2 } = new MessageChannel()
+  const removeFromQueue = queue.addRpcThread(createMailbox(port1))
+  void closed.then(() => {
+    removeFromQueue()
+    port1.close()
+  })
+  return port2
 }
 
 /** The `permanent` compute thread always runs. The queue starts `extra` threads under load, and stops them again. */
@@ -276,7 +182,7 @@ function computeThreadSpec(
 
   return {
     name: 'compute',
-    entry: threadFile('compute'),
+    entry: new URL('./workers/compute.ts', import.meta.url),
     data: {
       options: replica,
       clientVersion,
@@ -316,13 +222,7 @@ function connectEvidence(confirmer: Confirmer): MessagePort {
   return port2
 }
 
-type ThreadCounts = Pick<ReplicaThreadsOptions['replica'], 'rpcThreads' | 'computeThreads' | 'memoryMaxBytes'>
-
-/** Returns the number of RPC threads: the configured one, or by default one for every two cores. */
-function rpcThreads(replica: ThreadCounts): number {
-  if (replica.rpcThreads > 0) return replica.rpcThreads
-  return Math.max(1, Math.min(RPC_THREADS_MAX, Math.floor(availableParallelism() / 2)))
-}
+type ThreadCounts = Pick<ReplicaThreadsOptions['replica'], 'computeThreads' | 'memoryMaxBytes'>
 
 /**
  * Returns the most compute threads: the configured number, or by default one for each core, as far as their
@@ -335,8 +235,4 @@ function computeThreads(replica: ThreadCounts): number {
 
 function memoryMb({ memoryMaxBytes }: ThreadCounts): number {
   return memoryLimitBytes(memoryMaxBytes) / (1024 * 1024)
-}
-
-function threadFile(name: string): URL {
-  return new URL(`./workers/${name}.ts`, import.meta.url)
 }

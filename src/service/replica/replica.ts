@@ -1,6 +1,7 @@
 /**
- * Runs a replica (`src/replica/replica.ts`) as a process: validates the options, opens its ports, joins the cluster, and
- * starts its threads (`replica-threads.ts`, with their entry files in `workers/`).
+ * Runs a replica (`src/replica/replica.ts`): validates the options, opens its ports, joins the cluster, and starts its
+ * threads (`replica-threads.ts`). This code is the replica's *main thread*. That is the main thread of the process, or
+ * in a gateway's process a worker thread (`local-replica.ts`).
  */
 import { type GenesisSettings, readChainConfig } from '#service/runtime/genesis-file.ts'
 import { urlOf } from '#base/lib/url-format.ts'
@@ -15,18 +16,19 @@ import { checkLinkAddress } from '#service/runtime/members.ts'
 import { prepareJoin } from '#service/gossip/join.ts'
 import { joinAsReplica } from '#service/gossip/replica.ts'
 import { listenForDrain } from './drain-request.ts'
+import { type ReplicaInvocation, type ReplicaUrls, resolveInvocation, STOP_MS } from './invocation.ts'
 import { connectToMasters, startMissingStateFetcher } from './missing-state.ts'
 import { Confirmer } from '#replica/rpc/portable/confirmer.ts'
-import { ON_DEMAND_OPTIONS, resolveDataPath } from './on-demand.ts'
+import { ON_DEMAND_OPTIONS } from './on-demand.ts'
 import { recallRetention } from './retention.ts'
 import { startReplicaThreads } from './replica-threads.ts'
+import type { RpcPartsOptions } from './rpc-parts.ts'
 import { isStateSyncEnabled } from './synced-state.ts'
 import { serveReports } from '#service/reports.ts'
 import { preparePort } from '#service/runtime/ports/port.ts'
 import { Fault } from '#base/lib/fault.ts'
-import { storeLimits } from '#store/lmdb/limits.ts'
-import { claimPort } from '#base/io/node/net/port-claim.ts'
-import { reservePort } from '#base/io/node/net/reserve-port.ts'
+import { type RoleThreads, RpcThreads } from '#service/serving/rpc-threads.ts'
+import { SharedPorts } from '#service/serving/shared-ports.ts'
 import { reduceGcFrequency, createProcessMemory } from '#base/io/node/memory/memory.ts'
 import { readShared, SHARED_MEMORY_BYTES, shareMemory } from '#base/io/node/memory/shared.ts'
 import { lowerPriority, V8_HELPERS } from '#base/io/node/thread/priority.ts'
@@ -38,41 +40,43 @@ import { lockLocalChunks, usesSnapshots } from '#service/snapshot/locations.ts'
 import { GOSSIP_LOCATION } from '#cluster/snapshot/options.ts'
 import { createSharedStatus, describeReplica, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 import { clientVersionOf } from '#ethereum/rpc/dialect/geth-version.ts'
-import { checkServeMode, replicaCommandOptions } from '#service/options/roles/replica.ts'
+import type { replicaCommandOptions } from '#service/options/roles/replica.ts'
 import type { Invocation } from '#service/cluster-file/machine.ts'
-import { exitOnDamage } from '#service/repair/open-refillable.ts'
+import { type DamageAlarm, exitOnDamage, reportDamage } from '#service/repair/damage-alarm.ts'
 import { convertStores } from '#service/repair/convert-stores.ts'
 import { startRepair } from '#service/repair/repair.ts'
 import { Channel } from '#base/io/channel.ts'
 import { createProcessMailbox } from '#base/io/node/process/mailbox.ts'
 import { type JobReporterMethods, recordJob } from '#service/runtime/telemetry/failing-jobs.ts'
 
-/** Shutdown timeout. Most of it is for flushing the store to disk, without which a reboot loses the store. */
-const STOP_MS = storeLimits.closeTimeoutMs.value + 6_000
 /**
  * Nice value of V8's helper threads. JIT compilation and GC marking can wait a few milliseconds; blocks and
  * requests cannot.
  */
 const HELPERS_NICE = 10
 
-/** Runs a replica until the process is stopped. */
-export async function runReplica({
-  values: given,
-  origins,
-  cluster,
-}: Invocation<typeof replicaCommandOptions>): Promise<void> {
-  // With `--serve none`, the replica stores everything as usual, but gateways do not route to it.
-  const isUnlisted = given.serve === 'none'
-  checkServeMode(given)
-  const dataPath = resolveDataPath(given)
-  const id = await resolveId('replica', { ...given, dataPath })
-  const configured = { ...given, serve: isUnlisted ? 'all' : given.serve, id, dataPath }
+/** A replica whose options are valid. Its steps are called in order, and it stops with the runtime's scope. */
+export interface Replica {
+  readonly runtime: Runtime
+  /** @throws Fault net/port-in-use, net/listen-failed */
+  openPorts(): Promise<OpenReplica>
+}
 
-  const sharedStatus = new SharedArrayBuffer(SHARED_STATUS_BYTES)
-  const runtime = createRuntime(id, configured)
+interface OpenReplica {
+  readonly urls: ReplicaUrls
+  /**
+   * Joins the cluster and starts the threads, which may take long. Resolves with a function that stops accepting
+   * requests, from gateways at once and from other callers after `noticeMs`, and finishes the open ones.
+   */
+  start(rpcThreads: RoleThreads, damageAlarm?: DamageAlarm): Promise<(noticeMs: number) => Promise<void>>
+}
+
+/** Runs a replica until the process is stopped. */
+export async function runReplica(invocation: Invocation<typeof replicaCommandOptions>): Promise<void> {
+  const resolved = resolveInvocation(invocation)
+  const { values } = resolved
+  const { runtime, openPorts } = await prepareReplica(resolved)
   const { log, scope } = runtime
-  const values = { ...configured, ...recallRetention(configured, origins, log) }
-  if (given.dataPath === undefined) log.info('using a temporary directory', { path: dataPath })
 
   // The supervisor, `drover run`, sends the outcomes of this machine's scheduled snapshot jobs. Record them,
   // because the replica reports them in its status.
@@ -80,6 +84,43 @@ export async function runReplica({
     new Channel<JobReporterMethods>(createProcessMailbox(process)).serve({
       recordJob: (result) => recordJob(...result),
     })
+
+  const start = async () => {
+    exitOnDamage()
+    const replica = await openPorts()
+    const threads = new RpcThreads({ ...values, roles: ['replica'] }, runtime)
+    const drain = await replica.start(threads.forRole('replica'))
+
+    const drainAndStop = async (): Promise<void> => {
+      await drain(values.drainNoticeMs)
+      // Ignore an error here, because `runService` reports it.
+      void scope.close().catch(() => {})
+    }
+    listenForDrain(values.dataPath, drainAndStop, log)
+    return { ...replica.urls }
+  }
+
+  await runService(runtime, start, { stopMs: STOP_MS })
+}
+
+/** Creates a replica's runtime, and validates its options. @throws Fault options/* */
+export async function prepareReplica({
+  values: given,
+  origins,
+  cluster,
+  isTemporary,
+}: ReplicaInvocation): Promise<Replica> {
+  // With `--serve none`, the replica stores everything as usual, but gateways do not route to it.
+  const isUnlisted = given.serve === 'none'
+  const id = await resolveId('replica', given)
+  const configured = { ...given, serve: isUnlisted ? 'all' : given.serve, id }
+
+  const sharedStatus = new SharedArrayBuffer(SHARED_STATUS_BYTES)
+  const status = createSharedStatus(sharedStatus)
+  const runtime = createRuntime(id, configured)
+  const { log, scope } = runtime
+  const values = { ...configured, ...recallRetention(configured, origins, log) }
+  if (isTemporary) log.info('using a temporary directory', { path: values.dataPath })
 
   // Validate the options now. With `--join`, gossip may supply the feed, so the checks that need it must wait.
   const join = prepareJoin(values, runtime)
@@ -97,29 +138,32 @@ export async function runReplica({
     runtime,
   )
 
-  const start = async () => {
-    // Claim the JSON-RPC port, on which the RPC threads will listen, and open the internal port.
-    const wanted = values.port || (await reservePort(scope, { host: values.host, kind: 'replica' }))
-    const claim = await claimPort(values.host, wanted)
-    scope.defer(() => claim.release())
+  const ports = new SharedPorts(runtime.clock)
+  let draining = false
+
+  const openPorts = async (): Promise<OpenReplica> => {
+    scope.defer(() => ports.close())
+    const httpPort = await ports.listen({ kind: 'replica', host: values.host, port: values.port }, values)
     const port = await openPort()
 
-    const status = createSharedStatus(sharedStatus)
-    let draining = false
     const describe = () => ({
       ...describeReplica(status, { draining }),
       head: runtime.meter.threadTotal('drover_replica_head_block'),
     })
     await serveReports(port, { name: values.id, role: 'replica', describe, cluster, disk: values }, runtime)
-    if (!claim.canShare)
-      log.warn('this platform cannot share a port between threads: using a single RPC thread', {
-        port: claim.port,
-      })
 
+    return {
+      urls: { address: port.address, http: urlOf({ host: values.host, port: httpPort }) },
+      start: (rpcThreads, damageAlarm) =>
+        start({ internalPort: port, ports, httpPort, rpcThreads, damageAlarm }),
+    }
+  }
+
+  const start = async (serving: RpcPartsOptions): ReturnType<OpenReplica['start']> => {
     // Join the cluster, which supplies the options that were left unset.
     const { options, found, isOnDemand, watchStatePeers } = await joinAsReplica(
-      { ...values, isUnlisted, isTemporary: given.dataPath === undefined },
-      { join, port, sharedStatus },
+      { ...values, isUnlisted, isTemporary },
+      { join, port: serving.internalPort, sharedStatus },
       runtime,
     )
     const replica = {
@@ -138,7 +182,7 @@ export async function runReplica({
       replica.snapshots.length > 0 || replica.found?.snapshots || replica.basePath || usesSnapshots(replica)
     if (needsChunks) lockLocalChunks(replica, scope)
     await convertStores(replica, log, scope.signal)
-    startRepair(replica, { ...runtime, status, onDamage: exitOnDamage() })
+    startRepair(replica, { ...runtime, status, onDamage: reportDamage })
 
     const { memory, processMemory } = startMemorySampling(values.memoryMaxBytes, runtime)
 
@@ -156,10 +200,9 @@ export async function runReplica({
     // serve portable calls.
     const threads = await startReplicaThreads(
       {
+        ...serving,
         replica,
         clientVersion: clientVersionOf(ownRelease()),
-        port: claim,
-        internalPort: port,
         memory,
         sharedStatus,
         missingState,
@@ -172,17 +215,13 @@ export async function runReplica({
     reduceGcFrequency(processMemory)
     void lowerPriority(V8_HELPERS, HELPERS_NICE)
 
-    const drain = async (): Promise<void> => {
+    return (noticeMs) => {
       draining = true
-      await threads.drain(values.drainNoticeMs)
-      // Ignore an error here, because `runService` reports it.
-      void scope.close().catch(() => {})
+      return threads.drain(noticeMs)
     }
-    listenForDrain(values.dataPath, drain, log)
-    return { address: port.address, http: urlOf({ host: values.host, port: claim.port }) }
   }
 
-  await runService(runtime, start, { stopMs: STOP_MS })
+  return { runtime, openPorts }
 }
 
 /**

@@ -8,6 +8,7 @@
  * is a directory in `src` plus one in `service` that passes it the services it needs. A service that every process
  * needs belongs here.
  */
+import { isMainThread } from 'node:worker_threads'
 import { installPrebuiltWasm, loadAddon } from './wasm.ts'
 import { httpServerFor, type HttpSettings } from './ports/http.ts'
 import { loggerFor, type LogSettings } from './output/logging.ts'
@@ -69,7 +70,7 @@ export function createRuntime(
   scope.spawn('measure this process', (signal) => measureProcess(settings.dataPath, { clock, meter }, signal))
 
   const addon = loadAddon()
-  if (addon !== undefined) {
+  if (addon !== undefined && isMainThread) {
     scope.spawn('return freed memory', (signal) => returnFreedMemory({ allocator: addon, clock }, signal))
     reserveDescriptors(addon)
   }
@@ -84,10 +85,15 @@ export function createRuntime(
     secret: resolveSecret(settings),
     isSecretLocal: !isSecretSet(settings),
     scope,
-    async listen(options, handler) {
-      const listener = await server.listen(options, handler)
-      scope.defer(() => listener.close({ graceMs: CLOSE_GRACE_MS }))
-      return listener
-    },
+    listen: listenerIn(server, scope),
+  }
+}
+
+/** Returns a function that opens listeners of the server, which close with the scope. */
+export function listenerIn(server: HttpServer, scope: Scope): HttpServer['listen'] {
+  return async (options, handler) => {
+    const listener = await server.listen(options, handler)
+    scope.defer(() => listener.close({ graceMs: CLOSE_GRACE_MS }))
+    return listener
   }
 }

@@ -115,7 +115,7 @@ for (const [installation, files, remedy] of [
     const { status, stderr } = spawnSync(oldNode as string, [join(dir, 'bin', 'drover.mjs')], {
       encoding: 'utf8',
     })
-    assert.match(stderr, /^drover: Node 26 or newer is required[^\n]*\n$/)
+    assert.match(stderr, /^drover: Node 26\.6 or newer is required[^\n]*\n$/)
     assert.match(stderr, remedy)
     assert.equal(status, 1)
   })

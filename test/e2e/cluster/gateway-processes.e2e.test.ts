@@ -1,10 +1,18 @@
 /**
- * A gateway with `--processes`. Every HTTP request opens a new connection, so consecutive requests reach different
- * workers.
+ * A gateway with several RPC threads, and a replica in its process. Every HTTP request opens a new connection, so
+ * consecutive requests reach different workers.
  */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { mkdtempDisposableSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  mkdtempDisposableSync,
+  mkdtempSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+  writeSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
@@ -14,7 +22,7 @@ import { keccak256 } from 'viem'
 import { createCertificates } from '#service/cluster-file/certificates.ts'
 import type { GatewayStatus, WorkerSummary } from '#gateway/status/status.ts'
 import { rpc } from '#gateway/testing/harness.ts'
-import { processUsage } from '#base/io/node/process/usage.ts'
+import { dataFile, PAGE_BYTES, readLastCommit, withFile } from '#store/lmdb/data-file.ts'
 import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
 import { Clients } from '#test/consistency/clients.ts'
 import { Wallet } from '#test/e2e/geth/wallet.ts'
@@ -24,11 +32,14 @@ import { type JsonRpcResponse, post, result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { startRpcServer } from '#test/support/rpc-server.ts'
 import { FULL_SIZE_ONLY, sized } from '#test/support/size.ts'
+import { injectFault, withThreadFaults } from '#test/support/thread-faults.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { startGatewayGroup } from './gateway-group.ts'
 import { CHANGING_ACCOUNT, openGethRig } from './geth-rig.ts'
 
 const WORKERS = sized(2, 3)
+/** Longer than a read lease. */
+const PAUSE_MS = 3_000
 const CALLER_SLOTS = 12
 const SOCKET_UNITS = 10
 const WAIT_MS = 60_000
@@ -41,7 +52,7 @@ const KEYS = {
   sockets: { key: 'the-key-for-web-sockets', sockets: 2 },
 }
 
-test('a gateway of several processes', needs('geth'), async (t) => {
+test('a gateway with several threads and a replica', needs('geth'), async (t) => {
   await using ends = new AsyncDisposableStack()
   /** Runs before the relay responds to a transaction. */
   let onRelayed = (_raw: unknown): Promise<void> | void => {}
@@ -60,15 +71,17 @@ test('a gateway of several processes', needs('geth'), async (t) => {
     ...['--keys', files.keys, '--audit-log', files.audit, '--private-relays', relay.url],
     ...['--max-in-flight-per-caller', String(CALLER_SLOTS), '--max-in-flight', String(1.5 * CALLER_SLOTS)],
   ]
-  const { cluster, reference } = await openGethRig({ blockTimeMs: 250, replicas: 1, gatewayOptions }, ends)
+  const { cluster, reference } = await openGethRig(
+    { blockTimeMs: 250, replicas: 2, isCombined: true, gatewayOptions, gatewayEnv: withThreadFaults(dir) },
+    ends,
+  )
+  const replica = { url: cluster.replicas[0]?.url ?? '', dir: join(cluster.dir, 'r1') }
   const { url, process: gateway } = cluster.gateway
   await allReady(admin, WORKERS)
 
   await t.test('does not share its port with a gateway that was started separately', async () => {
     const { code, output } = await DroverProcess.run(
-      ...gateway.args.slice(0, -gatewayOptions.length),
-      '--processes',
-      '2',
+      ...gateway.args.slice(0, gateway.args.indexOf('--processes')),
     )
     assert.deepEqual([code, output.includes('net/port-in-use')], [1, true], output)
   })
@@ -196,19 +209,17 @@ test('a gateway of several processes', needs('geth'), async (t) => {
     assert.deepEqual(new Set(closed.map(([code]) => code)), new Set([1008]))
   })
 
-  await t.test('shows all processes in one scrape and one status', async () => {
+  await t.test('shows all threads in one scrape and one status', async () => {
     const read = async () => {
       const [metrics, status] = await Promise.all([page(`${admin}/metrics`), statusAt(admin)])
       const series = metrics.split('\n').flatMap((line) => /^\w.* /.exec(line)?.[0] ?? [])
       assert.equal(new Set(series).size, series.length)
       const sample = (name: string) => Number(metrics.split(`\n${name} `)[1]?.split('\n')[0])
       const served = sample('drover_gateway_requests_total{outcome="served"}')
-      return { served, status, cpuSeconds: sample('process_cpu_seconds_total') }
+      return { served, status, series }
     }
     const before = await read()
     for (let i = 0; i < 10; i++) await call(url, 'eth_chainId')
-    const pids = [gateway.pid ?? 0, ...(await workersAt(admin)).map(({ pid }) => pid)]
-    const cpuSeconds = pids.reduce((sum, pid) => sum + (processUsage(pid)?.cpuSeconds ?? 0), 0)
     await eventually(async () => {
       const { served, status } = await read()
       assert.ok(served >= before.served + 10 && status.requests >= before.status.requests + 10)
@@ -218,7 +229,13 @@ test('a gateway of several processes', needs('geth'), async (t) => {
       after.status.requests,
       after.status.workers?.reduce((sum, one) => sum + one.requests, 0),
     )
-    assert.ok(after.cpuSeconds > cpuSeconds / 2, 'the CPU time includes that of the workers')
+
+    // The replica has a page of its own, and leaves the figures of the process to the gateway.
+    const replicas = await page(`${replica.url}/metrics`)
+    const SHARED = /^(process_cpu_seconds_total|drover_memory_anonymous_bytes|\w+{thread="(rpc|gateway)"})/gm
+    assert.deepEqual([after.series.join('\n').match(SHARED)?.length, replicas.match(SHARED)], [4, null])
+    assert.match(replicas, /^drover_replica_head_block /m)
+    assert.doesNotMatch(after.series.join('\n'), /^drover_replica_/m)
   })
 
   const account = CHANGING_ACCOUNT
@@ -234,59 +251,123 @@ test('a gateway of several processes', needs('geth'), async (t) => {
   const headMoves = async (from = clients.checker.head()?.number ?? 0): Promise<void> => {
     await waitFor('new blocks', WAIT_MS, () => (clients.checker.head()?.number ?? 0) > from + 1 || undefined)
   }
-  const workerThat = (isCoordinator: boolean): Promise<number> =>
-    waitFor('such a worker', WAIT_MS, async () => {
-      const workers = await allReady(admin, WORKERS)
-      return workers.find((worker) => worker.isCoordinator === isCoordinator)?.pid
+  const replicaIsDown = (error: RegExp) =>
+    waitFor('the failure of the replica', WAIT_MS, async () => {
+      const { replicaError = '', conditions } = await statusAt(admin)
+      return (error.test(replicaError) && conditions.includes('gateway/replica-down')) || undefined
     })
-  const replaced = (pid: number) =>
-    waitFor('the replacement', WAIT_MS, async () => {
-      const workers = await allReady(admin, WORKERS)
-      return workers.every((worker) => worker.pid !== pid) || undefined
-    })
-
-  for (const role of sized(['coordinator'], ['coordinator', 'other worker'])) {
-    const isCoordinator = role === 'coordinator'
-    await t.test(`keeps serving while the ${role} is paused`, async () => {
-      const pid = await workerThat(isCoordinator)
-      process.kill(pid, 'SIGSTOP')
-      // A request may be stuck in that worker, so the clients of the checker are not enough.
-      await waitForNewBlocksAt(url).finally(() => signal(pid, 'SIGCONT'))
-    })
-    await t.test(`replaces the ${role} after kill -9, and keeps filters and transactions`, async () => {
-      const filters = await Promise.all(
-        Array.from({ length: 2 * WORKERS }, () => call(url, 'eth_newBlockFilter')),
+  const replicaServes = async (): Promise<void> => {
+    const head = Number(await result(reference.http, 'eth_blockNumber'))
+    await eventually(async () => {
+      const { replicas, replicaError } = await statusAt(admin)
+      assert.deepEqual(
+        [replicaError, replicas[0]?.streams, replicas[0]?.routable],
+        [undefined, WORKERS, true],
       )
-      const pid = await workerThat(isCoordinator)
-      process.kill(pid, 'SIGKILL')
-      await replaced(pid)
-      await headMoves()
-      for (const id of filters) assert.notDeepEqual(await call(url, 'eth_getFilterChanges', id), [])
-      await assertNonce()
+      assert.ok(Number(await call(replica.url, 'eth_blockNumber')) > head)
     })
   }
+  /** Asserts that the gateway keeps its connections, and fails no request, while `action` runs. */
+  const undisturbed = async (action: () => Promise<void>): Promise<void> => {
+    const sockets = await openSockets(url, WORKERS)
+    const stop = new AbortController()
+    const reading = (async () => {
+      for (; !stop.signal.aborted; await sleep(10)) await call(url, 'eth_getBalance', account, 'latest')
+    })()
+    const outcomes = await Promise.allSettled([reading, action().finally(() => stop.abort())])
+    for (const outcome of outcomes)
+      if (outcome.status === 'rejected') throw new Error(gateway.log.slice(-6_000), { cause: outcome.reason })
 
-  await t.test('replaces a worker that stays paused, and one that gets SIGTERM', FULL_SIZE_ONLY, async () => {
-    for (const name of ['SIGSTOP', 'SIGTERM'] as const) {
-      const pid = await workerThat(true)
-      process.kill(pid, name)
-      await (name === 'SIGSTOP' ? gateway.waitForLog(/killing an unresponsive/) : waitForExit([pid]))
-      await replaced(pid)
-    }
+    assert.deepEqual(
+      sockets.map(({ readyState }) => readyState),
+      Array.from({ length: WORKERS }, () => WebSocket.OPEN),
+    )
+    for (const socket of sockets) socket.close()
+  }
+
+  await t.test('passes new connections to the other threads while one is blocked', async () => {
+    await injectFault(dir, 'rpc 0', PAUSE_MS)
+    const startMs = performance.now()
+    for (let i = 0; i < 2 * WORKERS; i++) await call(url, 'eth_chainId')
+    assert.ok(performance.now() - startMs < PAUSE_MS - 500)
+    await headMoves()
   })
 
-  await t.test('continues after a pause of the primary that outlasts the leases', async () => {
+  await t.test('replaces a thread that crashes, and keeps filters and transactions', async () => {
+    const filters = await Promise.all(
+      Array.from({ length: 2 * WORKERS }, () => call(url, 'eth_newBlockFilter')),
+    )
+    await injectFault(dir, 'rpc 0', 'crash')
+    await gateway.waitForLog(/thread failed: restarting it.*an injected crash/)
+    await allReady(admin, WORKERS)
+    await replicaServes()
+    await headMoves()
+    for (const id of filters) assert.notDeepEqual(await call(url, 'eth_getFilterChanges', id), [])
+    await assertNonce()
+  })
+
+  await t.test('replaces a thread that hangs', FULL_SIZE_ONLY, async () => {
+    await injectFault(dir, 'rpc 1', Infinity)
+    await gateway.waitForLog(/terminating an unresponsive thread/)
+    await allReady(admin, WORKERS)
+    await replicaServes()
+  })
+
+  await t.test(
+    "goes on while the replica's main thread is blocked, and after it has crashed",
+    FULL_SIZE_ONLY,
+    () =>
+      undisturbed(async () => {
+        await injectFault(dir, 'replica', PAUSE_MS)
+        await headMoves()
+        await injectFault(dir, 'replica', 'crash')
+        await replicaIsDown(/an injected crash/)
+        await replicaServes()
+      }),
+  )
+
+  await t.test('goes on while its replica cannot start, and says why', () =>
+    undisturbed(async () => {
+      const store = join(replica.dir, 'store')
+      const moved = join(replica.dir, 'moved')
+      await injectFault(dir, 'applier', 'crash')
+      await replicaIsDown(/an injected crash/)
+      renameSync(store, moved)
+      writeFileSync(store, '')
+      await replicaIsDown(/not a directory/)
+      await headMoves()
+
+      rmSync(store)
+      renameSync(moved, store)
+      await replicaServes()
+    }),
+  )
+
+  await t.test('goes on while a damaged store is repaired', () =>
+    undisturbed(async () => {
+      const store = join(replica.dir, 'store')
+      withFile(dataFile(store), 'r+', (file) => {
+        const zeros = Buffer.alloc(readLastCommit(store, file).usedBytes - 2 * PAGE_BYTES)
+        writeSync(file, zeros, 0, zeros.length, 2 * PAGE_BYTES)
+      })
+      await replicaIsDown(/is damaged/)
+      await replicaServes()
+    }),
+  )
+
+  await t.test('restarts only its replica after drover drain', () =>
+    undisturbed(async () => {
+      const { code, output } = await DroverProcess.run('drain', '--datadir', replica.dir)
+      assert.deepEqual([code, output], [0, 'replica stopped\n'])
+      await replicaServes()
+    }),
+  )
+
+  await t.test('continues after a pause of the process that outlasts the leases', async () => {
     gateway.signal('SIGSTOP')
     await sleep(1_200)
     gateway.signal('SIGCONT')
     await headMoves(Number(await result(reference.http, 'eth_blockNumber')) - 2)
-  })
-
-  await t.test('leaves no worker behind after kill -9 of the primary', async () => {
-    const workers = await allReady(admin, WORKERS)
-    await gateway.kill('SIGKILL')
-    await Promise.all([waitForExit(workers.map(({ pid }) => pid)), gateway.start()])
-    await headMoves()
   })
 
   await t.test('serves requests and notifications after all these failures', async () => {
@@ -296,8 +377,8 @@ test('a gateway of several processes', needs('geth'), async (t) => {
     await waitFor('a notification', WAIT_MS, () => counts.notifications > notifications || undefined)
   })
 
-  await t.test('drains all workers on SIGTERM', async () => {
-    const workers = await allReady(admin, WORKERS)
+  await t.test('drains all workers on SIGTERM, and then the replica', async () => {
+    await allReady(admin, WORKERS)
     const waiting = post(url, rpc('eth_blockNumber'), FRESH)
     const exited = gateway.kill('SIGTERM')
     await gateway.waitForLog(/draining: \/ready fails/)
@@ -308,11 +389,8 @@ test('a gateway of several processes', needs('geth'), async (t) => {
       )
       assert.equal(status, 503)
     }
+    assert.equal((await fetch(`${replica.url}/ready`, { headers: FRESH })).status, 200)
     assert.deepEqual([(await waiting).status, await exited], [200, 0])
-    assert.deepEqual(
-      workers.filter(({ pid }) => processUsage(pid) !== undefined),
-      [],
-    )
   })
 
   await t.test('has served one consistent head throughout', async () => {
@@ -335,7 +413,7 @@ test('a gateway of several processes', needs('geth'), async (t) => {
   })
 })
 
-test('a worker is replaced while the TLS key is invalid', async () => {
+test('a new connection waits while the only thread is replaced, although the TLS key is invalid', async () => {
   using dir = mkdtempDisposableSync(join(tmpdir(), 'drover-processes-'))
   const tls = Object.entries(await createCertificates('eu', ['127.0.0.1'])).flatMap(([name, pem]) => {
     writeFileSync(join(dir.path, name), pem)
@@ -345,22 +423,28 @@ test('a worker is replaced while the TLS key is invalid', async () => {
   const listen = await freePort()
   const replica = await freePort()
   const gateway = new DroverProcess(
-    ...['gateway', '--processes', '2', '--port', String(port), '--listen', `127.0.0.1:${listen}`],
+    ...['gateway', '--rpc-threads', '1', '--port', String(port), '--listen', `127.0.0.1:${listen}`],
     ...['--replicas', `127.0.0.1:${replica}`, '--control-cache-dir', dir.path, ...tls],
-  )
+  ).withEnv(withThreadFaults(dir.path))
   await gateway.start()
   await using _ = { [Symbol.asyncDispose]: async () => void (await gateway.kill('SIGINT')) }
-  const started = async () =>
-    (await workersAt(`http://127.0.0.1:${port}`)).flatMap(({ pid, state }) =>
-      state === 'unready' ? pid : [],
-    )
-  const [killed = assert.fail()] = await started()
   writeFileSync(join(dir.path, 'key'), 'invalid')
-  process.kill(killed, 'SIGKILL')
-  await waitFor('its replacement', WAIT_MS, async () => {
-    const pids = await started()
-    return (pids.length === 2 && !pids.includes(killed)) || undefined
-  })
+  await injectFault(dir.path, 'rpc 0', 'crash')
+  assert.equal((await fetch(`http://127.0.0.1:${port}/ready`)).status, 503)
+  await gateway.waitForLog(/thread failed: restarting it/)
+})
+
+test("a replica's wrong options end the process at its start", async () => {
+  using dir = mkdtempDisposableSync(join(tmpdir(), 'drover-processes-'))
+  const gateway = ['gateway', '--port', '0', '--replicas', `unix:${dir.path}/r1.sock`]
+  for (const [args, error] of [
+    [['replica'], /unexpected argument 'replica'/],
+    [['--', 'replica', '--datadir', dir.path], /^drover: --feed is required/m],
+  ] as const) {
+    const { code, output } = await DroverProcess.run(...gateway, ...args)
+    assert.match(output, error)
+    assert.equal(code, 2)
+  }
 })
 
 async function call(url: string, method: string, ...params: unknown[]): Promise<unknown> {
@@ -403,15 +487,6 @@ async function waitForNewBlocksAt(url: string): Promise<void> {
     )
     return seen.size > 2 || undefined
   })
-}
-
-async function waitForExit(pids: readonly number[]): Promise<void> {
-  await waitFor('an exit', WAIT_MS, () => pids.every((pid) => processUsage(pid) === undefined) || undefined)
-}
-
-/** Signals a worker, unless a slow machine has given the primary the time to kill it. */
-function signal(pid: number, name: NodeJS.Signals): void {
-  if (processUsage(pid) !== undefined) process.kill(pid, name)
 }
 
 /** Asserts that a key with a rate of 1 got its whole burst, and little more than it has earned since. */

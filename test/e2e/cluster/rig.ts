@@ -24,6 +24,9 @@ export interface RigOptions {
   readonly replicaOptions?: readonly string[]
   readonly gatewayOptions?: readonly string[]
   readonly lastReplica?: readonly string[]
+  readonly gatewayEnv?: NodeJS.ProcessEnv
+  /** Runs the first replica in the gateway's process. */
+  readonly isCombined?: boolean
 }
 
 export interface KafkaRigOptions extends RigOptions {

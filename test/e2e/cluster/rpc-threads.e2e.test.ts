@@ -68,24 +68,21 @@ test('a replica with several RPC threads', needs('anvil'), async (t) => {
         for (const id of helpers) assert.ok(getPriority(Number(id)) > getPriority(pid))
       },
     )
-    await t.test(
-      'a port held by another process is reported as in use, although threads share ports',
-      async () => {
-        const { code, output } = await DroverProcess.run(
-          ...['replica', '--id', 'second', '--genesis', rig.genesisFile, '--feed', 'unix:/nowhere'],
-          ...[
-            '--datadir',
-            join(rig.dir, 'second'),
-            '--port',
-            new URL(replica.url).port,
-            '--log-format',
-            'text',
-          ],
-        )
-        assert.equal(code, 1)
-        assert.match(output, /is already in use: stop the process there or choose another port/)
-      },
-    )
+    await t.test('a port held by another process is reported as in use', async () => {
+      const { code, output } = await DroverProcess.run(
+        ...['replica', '--id', 'second', '--genesis', rig.genesisFile, '--feed', 'unix:/nowhere'],
+        ...[
+          '--datadir',
+          join(rig.dir, 'second'),
+          '--port',
+          new URL(replica.url).port,
+          '--log-format',
+          'text',
+        ],
+      )
+      assert.equal(code, 1)
+      assert.match(output, /is already in use: stop the process there or choose another port/)
+    })
   } finally {
     await rig.close()
   }

@@ -233,17 +233,6 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
     await taken.close({ graceMs: 0 })
   })
 
-  test(`${name}: several listeners share a port with reusePort`, async () => {
-    const options = { host: '127.0.0.1', bodyBytesMax: 1, shared: 'reusePort' } as const
-    const first = await create().listen({ ...options, port: 0 }, () => plain('first'))
-    const second = await create().listen({ ...options, port: first.port }, () => plain('second'))
-    assert.equal(second.port, first.port)
-
-    await first.close({ graceMs: 0 })
-    assert.equal(await (await fetch(`http://127.0.0.1:${second.port}`)).text(), 'second')
-    await second.close({ graceMs: 0 })
-  })
-
   test(`${name}: close lets in-flight requests finish and aborts those that do not`, async () => {
     const release = Promise.withResolvers<void>()
     const reached = Promise.withResolvers<void>()

@@ -26,8 +26,6 @@ export interface HttpServer {
       readonly host: string
       readonly port: number
       readonly bodyBytesMax: number
-      /** Lets several listeners bind the same port (`SO_REUSEPORT`). */
-      readonly shared?: 'reusePort'
       /** Serves HTTPS. */
       readonly certificate?: ServerCertificate | undefined
       readonly gate?: HttpGate

@@ -37,7 +37,7 @@ export interface ConnectOptions {
 }
 
 /**
- * Returns the address of the nth thread or worker process behind a port. Number 0 has the port's own address.
+ * Returns the address of the nth thread behind a port. Number 0 has the port's own address.
  */
 export function threadAddress(address: string, thread: number): string {
   return thread === 0 ? address : `${address}#${thread}`

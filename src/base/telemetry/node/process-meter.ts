@@ -6,7 +6,7 @@
  * thread.
  */
 import { getHeapStatistics } from 'node:v8'
-import { MessageChannel, type MessagePort } from 'node:worker_threads'
+import { isMainThread, MessageChannel, type MessagePort } from 'node:worker_threads'
 import { shareFreshRead } from '#base/lib/fresh-read.ts'
 import { messageOf } from '#base/lib/fault.ts'
 import type { Scope } from '#base/lib/scope.ts'
@@ -36,11 +36,11 @@ export interface ProcessMeter extends ScrapableMeter, CollectingMeter {
   render(): Promise<string>
   /** Returns a port to transfer to a new worker thread, for `createThreadMeter`. */
   connectThread(): MessagePort
-  /** Includes the metrics of a child process. `requestSnapshot` must make it send the result of its `snapshot`. */
-  connectProcess(requestSnapshot: () => void): CollectedThread
+  /** Includes the metrics of a thread without a port. `requestSnapshot` must make it send a snapshot. */
+  collect(requestSnapshot: () => void): CollectedThread
   /** Copies the metrics that this thread has recorded. */
   snapshot(): MetricsSnapshot
-  /** Lists the latest metrics of all threads and child processes. */
+  /** Lists the latest metrics of all threads. */
   snapshotAll(): MetricsSnapshot
   /** Sums a counter or gauge over the worker threads, as of their latest snapshots. Undefined if none has set it. */
   threadTotal(name: string): number | undefined
@@ -75,8 +75,9 @@ export function createProcessMeter({
   const render = shareFreshRead(async () => {
     try {
       await threads.refresh()
-      renderer ??= loadPrometheusRenderer()
-      const text = await renderer([own.snapshot(), ...threads.snapshots()])
+      renderer ??= loadPrometheusRenderer({ hasStandardSeries: isMainThread })
+      const snapshots = [own.snapshot(), ...threads.snapshots()]
+      const text = await renderer(isMainThread ? snapshots : snapshots.map(withoutSharedSeries))
       return text + [...collected.values()].map(renderCollected).join('')
     } catch (error) {
       log.error('cannot render metrics', { error: messageOf(error) })
@@ -98,7 +99,7 @@ export function createProcessMeter({
     collectedCounter(name, help, _labels, collect) {
       collected.set(name, { name, help, collect })
     },
-    connectProcess: (requestSnapshot) => threads.add(requestSnapshot),
+    collect: (requestSnapshot) => threads.add(requestSnapshot),
     connectThread() {
       const { port1: port, port2: remote } = new MessageChannel()
       const channel = new Channel<MainMethods, ThreadMethods>(createMailbox(port))
@@ -126,6 +127,19 @@ export function createProcessMeter({
       return series.length === 0 ? undefined : series.reduce((sum, { value }) => sum + value, 0)
     },
   }
+}
+
+/**
+ * Removes the series that describe the process and its RPC threads. A replica in a gateway's process, whose main thread
+ * is a worker thread, leaves them to the gateway, so that a sum over all members counts nothing twice.
+ */
+function withoutSharedSeries(snapshot: MetricsSnapshot): MetricsSnapshot {
+  return snapshot
+    .filter(({ name }) => name !== 'drover_memory_anonymous_bytes')
+    .map((metric) => ({
+      ...metric,
+      series: metric.series.filter(({ labels }) => labels['thread'] !== 'rpc'),
+    }))
 }
 
 interface CollectedCounter {
@@ -173,7 +187,7 @@ export function createThreadMeter(port: MessagePort, kind: ThreadKind, scope: Sc
  * Declares the load and heap metrics of a worker thread, because the `nodejs_*` series cover only the main
  * thread. Returns the function that updates them.
  */
-export function declareThreadMetrics(meter: Meter, thread: ThreadKind): () => void {
+function declareThreadMetrics(meter: Meter, thread: ThreadKind): () => void {
   const busy = meter.counter(
     'drover_thread_busy_seconds_total',
     'Worker thread busy time: how long the event loops were not idle, summed over the threads of each kind.',

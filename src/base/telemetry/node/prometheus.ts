@@ -1,6 +1,6 @@
 /**
  * Prometheus exposition through `@prometheus-io/client`. It aggregates the *snapshots* (copies of the metric
- * values) of all threads and child processes, adds the standard `process_*` and `nodejs_*` series, and
+ * values) of all threads, adds the standard `process_*` and `nodejs_*` series, and
  * renders the text format.
  *
  * Only the main thread loads the library, and only at the first scrape, so a process that nobody monitors pays
@@ -23,8 +23,14 @@ const LAG_METRIC = /^nodejs_eventloop_lag_(min|max|mean|p\d+)_seconds$/
 
 export type PrometheusRenderer = (snapshots: readonly MetricsSnapshot[]) => Promise<string>
 
-/** Loads the library and starts its collectors, which run until the process exits. */
-export function loadPrometheusRenderer(): PrometheusRenderer {
+/**
+ * Loads the library and starts its collectors, which run until the process exits.
+ *
+ * @param hasStandardSeries false if another member of the cluster, in the same process, exports those
+ */
+export function loadPrometheusRenderer(
+  { hasStandardSeries } = { hasStandardSeries: true },
+): PrometheusRenderer {
   // Load it with require(), which unlike import() can be retried after a failure, such as a lack of file
   // descriptors.
   const { collectDefaultMetrics, Registry } = createRequire(import.meta.url)(
@@ -32,22 +38,21 @@ export function loadPrometheusRenderer(): PrometheusRenderer {
   ) as typeof Client
 
   const standard = new Registry()
-  const cpuBefore = process.cpuUsage()
-  collectDefaultMetrics({
-    register: standard,
-    eventLoopUtilizationTimeout: 2 * SAMPLE_INTERVAL_MS,
-    eventLoopMonitoringPrecision: SAMPLE_INTERVAL_MS,
-  })
-  addCpuTime(standard, cpuBefore)
+  if (hasStandardSeries) {
+    const cpuBefore = process.cpuUsage()
+    collectDefaultMetrics({
+      register: standard,
+      eventLoopUtilizationTimeout: 2 * SAMPLE_INTERVAL_MS,
+      eventLoopMonitoringPrecision: SAMPLE_INTERVAL_MS,
+    })
+    addCpuTime(standard, cpuBefore)
+  }
 
   return async (snapshots) => {
     const threads = snapshots.map((snapshot) =>
       snapshot.map((metric) => ({ ...metric, values: samplesOf(metric) })),
     )
 
-    // Sum the standard series that child processes report too, and take the other series from this process
-    // alone.
-    const reported = new Set(threads.flat().map(({ name }) => name))
     const own = (await standard.getMetricsAsJSON()).map((metric) => ({
       ...metric,
       values: metric.values.map((value) => ({
@@ -55,7 +60,7 @@ export function loadPrometheusRenderer(): PrometheusRenderer {
         ...value,
         value: withoutSampleInterval(metric.name, value.value),
       })),
-      aggregator: reported.has(metric.name) ? 'sum' : 'first',
+      aggregator: 'first',
     }))
     return Registry.aggregate([own, ...threads]).metrics()
   }
@@ -67,7 +72,7 @@ function withoutSampleInterval(name: string, value: number): number {
 }
 
 /**
- * Returns the CPU and memory series that a child process reports to its parent, which adds them to its own.
+ * Returns the process's CPU and memory series, without loading the library.
  */
 export function standardSnapshot(): MetricsSnapshot {
   const { user, system } = process.cpuUsage()

@@ -146,7 +146,9 @@ export function mergeGateways(reachability: Reachability): GatewayReport | undef
   if (base === undefined) return undefined
 
   // Take each of these fields from the first gateway that has it.
-  const first = <Key extends 'leader' | 'mismatch' | 'stopped' | 'rules' | 'portable' | 'syncing'>(
+  const first = <
+    Key extends 'leader' | 'mismatch' | 'stopped' | 'replicaError' | 'rules' | 'portable' | 'syncing',
+  >(
     key: Key,
   ) => all.find((status) => status[key] != null)?.[key] ?? base[key]
   const reads = all.flatMap(({ readsInLastMinute }) => readsInLastMinute ?? [])
@@ -156,6 +158,7 @@ export function mergeGateways(reachability: Reachability): GatewayReport | undef
     leader: first('leader'),
     mismatch: first('mismatch'),
     stopped: first('stopped'),
+    replicaError: first('replicaError'),
     rules: first('rules'),
     portable: first('portable'),
     syncing: first('syncing'),

@@ -20,7 +20,7 @@ interface Gauge {
 }
 
 const POOLS = {
-  gateway: { noun: 'gateway', remedy: 'add a gateway, or raise --processes if cores are idle' },
+  gateway: { noun: 'gateway', remedy: 'add a gateway, or raise --rpc-threads if cores are idle' },
   complete: {
     noun: 'complete replica',
     remedy: 'add a complete replica, or on-demand ones for calls that read the same state',

@@ -139,8 +139,11 @@ export class ViewModel {
     const network = summarizeNetwork(reachability)
     const { lostHosts, feed, control, roundTrips, releases, unreachable } = reachability
     const isNew = reports.some(({ isFeedNew }) => isFeedNew)
-    const { mismatch, stopped, rules } = report ?? {}
-    const verdict = this.#verdicts.next({ ...input, network, isNew, mismatch, stopped, rules }, at)
+    const { mismatch, stopped, replicaError, rules } = report ?? {}
+    const verdict = this.#verdicts.next(
+      { ...input, network, isNew, mismatch, stopped, replicaError, rules },
+      at,
+    )
 
     const status = {
       at,

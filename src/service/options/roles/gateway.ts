@@ -130,10 +130,7 @@ export const commandOptions = {
   ...gatewayGroupOptions,
 } as const satisfies OptionTable
 
-/**
- * The parsed options. They are plain data, because a gateway with `--processes` sends them to its worker
- * processes.
- */
+/** The parsed options. They are plain data, because the main thread sends them to the workers. */
 export type GatewayValues = OptionValues<typeof commandOptions> & {
   readonly id: string
   readonly maxLag: MaxLag | undefined

@@ -71,7 +71,7 @@ export function localAddressOf(bound: string): string {
 
 /**
  * Returns a function that replaces this process's `--advertise` address with its local one. A gateway dials
- * its own address to reach its worker processes and its embedded member of the control store. Behind a NAT,
+ * its own address to reach its embedded member of the control store. Behind a NAT,
  * the advertised address may not be reachable from the inside.
  */
 export function bypassOwnAddress({ listen, advertise }: OptionalAddresses): (address: string) => string {

@@ -24,7 +24,7 @@ export interface HttpSettings extends OwnNameSettings {
   /** Overrides the default connection limit, for a role that must hold fewer. */
   readonly httpConnectionsMax?: number
   /**
-   * Set in one of `count` worker processes that serve a port together. They divide the connection limits
+   * Set in one of `count` RPC threads that serve a port together. They divide the connection limits
    * among them, and get their connections from `source`.
    */
   readonly httpWorker?: { readonly count: number; readonly source: ConnectionSource }
@@ -37,7 +37,7 @@ export function httpServerFor(settings: HttpSettings): HttpServer {
 
   // Keep some file descriptors free. Without them, the OS drops new connections and no link to a member can
   // be opened.
-  const connectionsMax = Math.min(shareOf(httpConnectionsMax), Math.floor(0.9 * openFilesMax()))
+  const connectionsMax = shareOf(Math.min(httpConnectionsMax, Math.floor(0.9 * openFilesMax())))
   const server = createHttpServer(
     {
       connectionsMax,
@@ -68,8 +68,6 @@ function compressionFor({ gate, budget }: Parameters<HttpServer['listen']>[0]): 
 }
 
 /** Returns the number of connections for which there is memory, but at least the default limit. */
-function connectionsFor({ memoryMaxBytes = Infinity, httpWorker }: HttpSettings): number {
-  // A worker has been given only its part of `--max-memory`.
-  const limitBytes = memoryLimitBytes(memoryMaxBytes * (httpWorker?.count ?? 1))
-  return Math.max(httpLimits.connectionsMax.value, limitBytes / CONNECTION_BYTES)
+function connectionsFor({ memoryMaxBytes }: HttpSettings): number {
+  return Math.max(httpLimits.connectionsMax.value, memoryLimitBytes(memoryMaxBytes) / CONNECTION_BYTES)
 }

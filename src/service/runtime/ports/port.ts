@@ -4,7 +4,7 @@
  * `status` or `link`.
  *
  * The main thread listens and serves gossip. It *diverts* the sockets of other services, which means that it
- * passes them to the threads or worker processes that serve them. Each of those has a port object of its own,
+ * passes them to the threads that serve them. Each of those has a port object of its own,
  * which binds no address.
  */
 import type { Clock } from '#base/io/clock.ts'
@@ -41,9 +41,9 @@ import { followIdentity, type TlsSettings } from '#service/runtime/credentials/t
 
 /** The internal port of a process, as its main thread sees it. */
 export interface ProcessPort extends ServicePort {
-  /** The address at which this process, its threads and its workers reach the port, whatever it advertises. */
+  /** The address at which this process and its threads reach the port, whatever it advertises. */
   readonly localAddress: string
-  /** Sets the function that passes sockets to other threads or processes. */
+  /** Sets the function that passes sockets to other threads. */
   divert(divert: Divert): void
   /**
    * The functions that make up the process's status report. Each component that serves at this port adds its
@@ -138,7 +138,7 @@ export function preparePort(
 }
 
 /**
- * Opens the port of a thread or worker process until the scope closes. It serves the sockets that are passed to
+ * Opens the port of a thread until the scope closes. It serves the sockets that are passed to
  * `receive`.
  *
  * @param role its `listen` is the address of the process's port, which decides whether sockets use TLS

@@ -17,9 +17,14 @@ const GRACE_MS = 15_000
  * For each job, the Unix time in milliseconds at which it began to fail, or 0 if it is not failing. All
  * threads share this array, because a worker inherits it from the thread that starts it.
  */
-const failingSince = (getEnvironmentData(SHARED_KEY) ??
-  new BigInt64Array(new SharedArrayBuffer(8 * BACKGROUND_JOBS.length))) as BigInt64Array
-setEnvironmentData(SHARED_KEY, failingSince)
+let failingSince = getEnvironmentData(SHARED_KEY) as BigInt64Array
+if (failingSince === undefined) separateJobs()
+
+/** Gives this thread, and those that it starts from now on, a record of their own, because they form another member. */
+export function separateJobs(): void {
+  failingSince = new BigInt64Array(new SharedArrayBuffer(8 * BACKGROUND_JOBS.length))
+  setEnvironmentData(SHARED_KEY, failingSince)
+}
 
 /** The state that a scheduled job reports to its supervisor. */
 export interface JobState {

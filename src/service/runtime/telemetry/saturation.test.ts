@@ -23,7 +23,7 @@ function setUp(t: TestContext, mainShare = 0) {
     const busy = own.counter(THREAD_BUSY_SECONDS, 'Busy.', { thread: [thread] })
     const state = { share, isBlocked: false, exit: () => collected.remove() }
     let countedMs = clock.nowMs()
-    const collected = meter.connectProcess(() => {
+    const collected = meter.collect(() => {
       if (state.isBlocked) return
       busy.add((state.share * (clock.nowMs() - countedMs)) / 1_000, { thread })
       countedMs = clock.nowMs()

@@ -29,7 +29,7 @@ const GAUGES = {
   gateway: (meter) =>
     meter.gauge(
       'drover_gateway_saturation_ratio',
-      'Saturation: the busy share of the last 10 s, for the main thread or the worker processes, whichever is higher.',
+      'Saturation: the busy share of the last 10 s, for the main thread or the RPC threads, whichever is higher.',
     ),
 } satisfies Record<string, (meter: Meter) => Gauge>
 

@@ -13,6 +13,8 @@ export interface ThreadSpec {
   readonly entry: URL
   readonly data: object
   readonly transfer?: readonly MessagePort[]
+  /** What to add to the thread's copy of the environment. */
+  readonly variables?: Readonly<Record<string, string>>
   readonly resourceLimits?: ResourceLimits
 }
 
@@ -43,11 +45,6 @@ export type ThreadMessage =
 /** A message from the parent to a thread. */
 export type ThreadCommand =
   | { readonly kind: 'stop' }
-  /**
-   * To an RPC thread: stop accepting requests from gateways, and after `noticeMs` from anyone. The thread
-   * exits once all open requests are served.
-   */
-  | { readonly kind: 'drain'; readonly noticeMs: number }
   /** To the applier and the state sync thread: the port of a new RPC thread. */
   | { readonly kind: 'addRpcThread'; readonly port: MessagePort }
 
@@ -60,12 +57,20 @@ const MAIN_FILE = new URL('../../../cli/main.ts', import.meta.url)
 const RELEASE = ownRelease()
 
 /** Starts a worker thread. The caller must watch it and stop it. */
-export function openThread({ name, entry, data, transfer = [], resourceLimits }: ThreadSpec): Thread {
+export function openThread({
+  name,
+  entry,
+  data,
+  transfer = [],
+  variables,
+  resourceLimits,
+}: ThreadSpec): Thread {
   const worker = new Worker(MAIN_FILE, {
     argv: [entry.href, RELEASE],
     workerData: data,
     transferList: transfer as never,
     name,
+    env: { ...process.env, ...variables },
     resourceLimits: { maxYoungGenerationSizeMb: YOUNG_GENERATION_MB, ...resourceLimits },
   })
 
@@ -96,7 +101,7 @@ export function openThread({ name, entry, data, transfer = [], resourceLimits }:
   for (const { promise } of [started, stopped]) promise.catch(() => {})
 
   const send: Thread['send'] = (command, ports = []) => {
-    if (command.kind === 'stop' || command.kind === 'drain') stopping = true
+    if (command.kind === 'stop') stopping = true
     worker.postMessage(command, ports as never)
   }
 

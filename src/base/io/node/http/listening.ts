@@ -10,7 +10,6 @@ export interface ListenAddress {
   readonly host: string
   readonly port: number
   readonly kind: PortKind | undefined
-  readonly shared?: 'reusePort'
 }
 
 /**
@@ -18,11 +17,11 @@ export interface ListenAddress {
  *
  * @throws Fault net/port-in-use, net/listen-failed
  */
-export async function listenAt(server: Server, { host, port, shared, kind }: ListenAddress): Promise<number> {
+export async function listenAt(server: Server, { host, port, kind }: ListenAddress): Promise<number> {
   const { promise, resolve, reject } = Promise.withResolvers<void>()
   const failed = (error: Error): void => reject(listenFault(error, `${host}:${port}`, kind))
   server.once('error', failed)
-  server.listen({ host, port, backlog: BACKLOG, reusePort: shared === 'reusePort' }, resolve)
+  server.listen({ host, port, backlog: BACKLOG }, resolve)
   await promise
   server.off('error', failed)
 

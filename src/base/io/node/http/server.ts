@@ -35,7 +35,7 @@ const BUFFERED_BYTES_MAX = 16_384
  */
 const PROTOCOLS = ['h2', 'http/1.1', 'http/1.0']
 
-/** Supplies the connections that another process has accepted at an address. Returns the port. */
+/** Supplies the connections that another thread has accepted at an address. Returns the port. */
 export type ConnectionSource = (address: ListenAddress, take: (socket: Socket) => void) => number
 
 /**
@@ -48,7 +48,7 @@ export function createHttpServer(limits: Partial<HttpLimits> = {}, source?: Conn
   const all = { ...limitValues(), ...limits }
   return {
     async listen(options, handler) {
-      const { host, port, kind, shared, certificate } = options
+      const { host, port, kind, certificate } = options
       const connections = new Connections(all.connectionsMax)
       const newConnections = new Connections(all.newConnectionsMax)
       const sharedState = createHost(options, { handler, limits: all, connections: connections.all })
@@ -86,7 +86,7 @@ export function createHttpServer(limits: Partial<HttpLimits> = {}, source?: Conn
       server.maxConnections = all.connectionsMax + 1
 
       // Listen on the port, or adopt the sockets that `source` supplies.
-      const address = { host, port, kind, ...(shared !== undefined && { shared }) }
+      const address = { host, port, kind }
       const adopt = (socket: Socket): void => {
         const { remoteAddress } = socket
         if (sharedState.draining || remoteAddress === undefined || blockList.check(remoteAddress)) {

@@ -117,17 +117,12 @@ test('a thread slot retries a failed start and counts it as a failure', async ()
   await close()
 })
 
-test('a thread slot does not restart a thread that was stopped, or that fails while it drains', async () => {
-  for (const isDraining of [false, true]) {
-    const { clock, close, slot, threads, last } = await setup()
-    if (isDraining) {
-      slot.detach()
-      last().fail('while it drained')
-    } else last().end()
-    await clock.advance(1_000)
-    assert.equal(threads.length, 1)
-    await close()
-  }
+test('a thread slot does not restart a thread that was stopped', async () => {
+  const { clock, close, threads, last } = await setup()
+  last().end()
+  await clock.advance(1_000)
+  assert.equal(threads.length, 1)
+  await close()
 })
 
 test('a thread slot without a limit allows any number of restarts and caps the delay', async () => {

@@ -1,9 +1,8 @@
 /**
- * Entry file of a replica's RPC thread. It serves JSON-RPC from the store, to callers over HTTP and WebSocket
- * and to gateways over the link.
+ * The replica's part in an RPC thread (`serving/role.ts`). It serves JSON-RPC from the store: to callers at the
+ * replica's port, to other gateways over the link, and to the gateway worker in this thread, if there is one.
  */
-import { type MessagePort, workerData } from 'node:worker_threads'
-import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
+import type { MessagePort } from 'node:worker_threads'
 import { type GenesisSettings, genesisSource } from '#service/runtime/genesis-file.ts'
 import { httpServerFor } from '#service/runtime/ports/http.ts'
 import { loggerFor, type LogSettings } from '#service/runtime/output/logging.ts'
@@ -24,21 +23,28 @@ import { createMailbox } from '#base/io/node/thread/mailbox.ts'
 import { createMemoryBudget } from '#base/io/memory-budget.ts'
 import { startMemoryGuard } from '#base/io/memory-guard.ts'
 import { createThreadMeter } from '#base/telemetry/node/process-meter.ts'
-import type { Scope } from '#base/lib/scope.ts'
 import { createSharedStatus } from '#store/progress/shared-status.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { HttpListener } from '#base/io/net/http.ts'
 import { startRpcService } from '#replica/rpc/server/rpc-service.ts'
 import { relayTo } from '#replica/state-sync/serve/relay.ts'
 import { Evidence } from '#replica/rpc/portable/evidence.ts'
-import { runThread } from '#service/runtime/threads/worker-entry.ts'
+import type { NoMethods } from '#base/io/channel.ts'
+import type { RoleContext } from '#service/serving/role.ts'
+import {
+  type ConnectionCount,
+  type ConnectionMethods,
+  receiveConnections,
+} from '#service/serving/shared-ports.ts'
+import { type DamageAlarm, raiseOnDamage } from '#service/repair/damage-alarm.ts'
 import type { RepositoryOptions } from '#cluster/snapshot/options.ts'
 import { recordAccusation } from '#service/repair/accusation.ts'
 import type { OwnPortDeps } from '#service/replica/own-port/gateway.ts'
 import { createOwnPort } from '#service/replica/own-port/own-port.ts'
 import { storeOpener } from '#service/replica/reader-store.ts'
 
-export interface RpcThreadData {
+/** What the part receives once, when it starts. "Main thread" means the replica's own (`replica.ts`). */
+export interface ReplicaSetup {
   readonly options: ReplicaOptions &
     GenesisSettings &
     RepositoryOptions &
@@ -69,25 +75,28 @@ export interface RpcThreadData {
   }
   /** Delivers the sockets of the internal port that this thread serves. */
   readonly sockets: ChannelEnd
-  /** True if other threads listen on the same port. */
-  readonly sharesPort: boolean
+  readonly connections: ConnectionCount
+  /** Set if the thread also serves a gateway, and so must outlive a damaged store. */
+  readonly damageAlarm: DamageAlarm | undefined
 }
 
-/** Grace period for open requests when the thread stops without a drain. */
+/** What a part serves to the replica's main thread. */
+export interface ReplicaPartMethods extends ConnectionMethods {
+  /** Makes `/ready` fail, and stops accepting requests from gateways. Resolves when their open requests are served. */
+  drain(): Promise<void>
+  closeListener(grace: Parameters<Close>[0]): Promise<void>
+}
+
+type Context = RoleContext<ReplicaPartMethods, NoMethods>
+type Close = HttpListener['close']
+
+/** Grace period for open requests when the replica stops without a drain. */
 const CLOSE_GRACE_MS = 2_000
-/**
- * Grace period for idle connections during a drain. A request may already be in flight on one; it is still
- * served, and the response closes the connection.
- */
-const DRAIN_IDLE_MS = 1_000
-/** How long a draining RPC thread may take to finish its requests. */
-const DRAIN_TIMEOUT_MS = 10_000
 
-const data = workerData as RpcThreadData
-const { options, memory, applier, link } = data
-
-await runThread('rpc', async ({ scope, onCommand, stop }) => {
-  installPrebuiltWasm()
+/** Starts serving the store in this thread, until the scope closes. */
+export async function serveReplica(data: ReplicaSetup, context: Context): Promise<void> {
+  const { owner, shared, scope } = context
+  const { options, memory, applier, link } = data
   const log = loggerFor(options.id, options)
   const meter = createThreadMeter(data.meterPort, 'rpc', scope)
 
@@ -102,6 +111,9 @@ await runThread('rpc', async ({ scope, onCommand, stop }) => {
 
   const openStore = storeOpener(options, { hasBase: data.missingKeysPort !== undefined }, scope)
   const clock = createClock()
+  const damaged = data.damageAlarm && raiseOnDamage(data.damageAlarm, scope)
+  // The EVM caches state, and the next store of this thread may be another one.
+  scope.defer(dropInstances)
 
   // Free the EVM's memory under memory pressure, and when the thread is idle.
   const threadMemory = joinMemories(createHeapMemory(), { read: () => readShared(memory) })
@@ -134,6 +146,7 @@ await runThread('rpc', async ({ scope, onCommand, stop }) => {
     },
     {
       openStore,
+      damaged,
       spools: openSpools(options),
       missed: data.missingKeysPort && ((keys) => data.missingKeysPort?.postMessage(keys)),
       evidence: new Evidence(createMailbox(data.evidencePort), { clock, random }),
@@ -156,46 +169,33 @@ await runThread('rpc', async ({ scope, onCommand, stop }) => {
     scope,
   )
 
+  damaged?.addEventListener('abort', () => service.local()?.disconnect())
+  shared.localReplica = service.local
+  scope.defer(() => {
+    shared.localReplica = undefined
+  })
+
   // If the replica is already serving, listen only once the store is open. Otherwise this thread would reject
   // requests that the other threads could serve.
   if (sharedStatus.isReady()) await service.storeOpened
-  const close = await listen(
-    { service, sharedStatus, clock, random, log, meter, memory: guard, budget },
-    scope,
-  )
-
-  /**
-   * Stops accepting requests from gateways at once, and from other callers after `noticeMs`. Ends the thread when
-   * the open requests are served or have timed out.
-   */
-  const drain = async (noticeMs: number): Promise<void> => {
-    const draining = service.drain()
-    await clock.sleep(noticeMs, scope.signal)
-    const timeout = clock.sleep(DRAIN_TIMEOUT_MS, scope.signal)
-    await Promise.all([
-      close({ graceMs: DRAIN_TIMEOUT_MS, idleGraceMs: DRAIN_IDLE_MS }),
-      Promise.race([draining.done, timeout]),
-    ])
-    stop()
-  }
-
-  onCommand((command) => {
-    if (command.kind === 'drain') scope.spawn('drain', () => drain(command.noticeMs))
-  })
+  const portDeps = { service, sharedStatus, clock, random, log, meter, memory: guard, budget }
+  owner.serve({ drain: () => service.drain().done, closeListener: await listen(data, portDeps, context) })
   log.info('JSON-RPC server started', { http: urlOf(options), thread: link.slot })
-})
-
-type Close = HttpListener['close']
+}
 
 /**
  * Starts the HTTP server. The returned function stops accepting connections and gives open ones time to
  * finish.
  */
-async function listen(deps: OwnPortDeps, scope: Scope): Promise<Close> {
+async function listen(
+  { options, link, connections }: ReplicaSetup,
+  deps: OwnPortDeps,
+  { owner, scope }: Context,
+): Promise<Close> {
   const { host, port, bodyBytesMax } = options
-  const shared = data.sharesPort ? { shared: 'reusePort' as const } : {}
   const { handle, gate, onBroken } = createOwnPort(options, deps, scope)
-  const listener = await httpServerFor(options).listen(
+  const httpWorker = { count: link.streams, source: receiveConnections(owner, connections) }
+  const listener = await httpServerFor({ ...options, httpWorker }).listen(
     {
       kind: 'replica',
       link: link.address,
@@ -205,7 +205,6 @@ async function listen(deps: OwnPortDeps, scope: Scope): Promise<Close> {
       budget: deps.budget,
       gate,
       onBroken,
-      ...shared,
     },
     handle,
   )

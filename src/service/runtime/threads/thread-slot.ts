@@ -10,7 +10,7 @@ import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { Scope } from '#base/lib/scope.ts'
-import type { Thread } from '#service/runtime/threads/worker.ts'
+import type { Thread } from './worker.ts'
 import type { RestartPolicy } from '#base/lib/restart-policy.ts'
 
 /** Fault code of a thread that crashed: a bug, a WebAssembly trap, or out of memory. */
@@ -22,8 +22,6 @@ export const THREAD_RESTART = { minMs: 50, maxMs: 1_600, stableMs: 30_000 }
 export interface ThreadSlot {
   /** Returns the current thread. */
   thread(): Thread
-  /** Stops supervising, so that the thread is not restarted when it exits. */
-  detach(): void
 }
 
 export interface ThreadSlotDeps {
@@ -49,7 +47,6 @@ export async function openThreadSlot(
   scope: Scope,
 ): Promise<ThreadSlot> {
   let current = await start()
-  let isDetached = false
 
   /** Starts a successor of the failed thread, and retries until one runs. Throws if a restart cannot help. */
   const replaceFailed = async (cause: unknown): Promise<void> => {
@@ -76,14 +73,14 @@ export async function openThreadSlot(
   }
 
   scope.spawn(name, async (signal) => {
-    while (!isDetached && !signal.aborted) {
+    while (!signal.aborted) {
       const thread = current
       restarts.started(clock.nowMs())
       try {
         await thread.stopped
       } catch (error) {
         await thread.exited
-        if (!isDetached && !signal.aborted) await replaceFailed(error)
+        if (!signal.aborted) await replaceFailed(error)
       }
 
       // A thread without a successor was stopped on purpose, which ends the supervision.
@@ -91,10 +88,5 @@ export async function openThreadSlot(
     }
   })
 
-  return {
-    thread: () => current,
-    detach() {
-      isDetached = true
-    },
-  }
+  return { thread: () => current }
 }

@@ -1,0 +1,20 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { processOptionsOf } from './process-options.ts'
+
+const UNSET = { rpcThreads: 0, processes: undefined, memoryMaxBytes: undefined }
+
+test('processOptionsOf takes the most threads that any option asks for', () => {
+  assert.equal(processOptionsOf(UNSET, UNSET).rpcThreads, 0)
+  assert.equal(processOptionsOf({ ...UNSET, processes: 4 }, undefined).rpcThreads, 4)
+  assert.equal(processOptionsOf({ ...UNSET, rpcThreads: 2 }, { ...UNSET, rpcThreads: 3 }).rpcThreads, 3)
+})
+
+test("processOptionsOf adds the memory limits, and never bounds a replica by a gateway's", () => {
+  const limitOf = (gateway: number | undefined, replica: number | undefined) =>
+    processOptionsOf({ ...UNSET, memoryMaxBytes: gateway }, { ...UNSET, memoryMaxBytes: replica })
+      .memoryMaxBytes
+
+  assert.deepEqual([limitOf(1, 4), limitOf(undefined, 4), limitOf(1, undefined)], [5, 4, undefined])
+  assert.equal(processOptionsOf({ ...UNSET, memoryMaxBytes: 1 }, undefined).memoryMaxBytes, 1)
+})

@@ -1,0 +1,36 @@
+/** What a replica's process decides once, however often the replica is restarted within it. */
+import type { Invocation } from '#service/cluster-file/machine.ts'
+import { checkServeMode, type replicaCommandOptions } from '#service/options/roles/replica.ts'
+import { storeLimits } from '#store/lmdb/limits.ts'
+import { resolveDataPath } from './on-demand.ts'
+
+/** Shutdown timeout. Most of it is for flushing the store to disk, without which a reboot loses the store. */
+export const STOP_MS = storeLimits.closeTimeoutMs.value + 6_000
+
+type Parsed = Invocation<typeof replicaCommandOptions>
+
+/** The parsed options of a replica, as plain data that can be sent to a thread. */
+export interface ReplicaInvocation {
+  readonly values: Parsed['values'] & { readonly dataPath: string }
+  readonly origins: Parsed['origins']
+  readonly cluster: { readonly file: { readonly path: string } } | undefined
+  /** True if the data directory is removed when the process exits. */
+  readonly isTemporary: boolean
+}
+
+/** The address of a replica's internal port, and the URL of its JSON-RPC port. */
+export interface ReplicaUrls {
+  readonly address: string
+  readonly http: string
+}
+
+/** Chooses the data directory. @throws Fault options/invalid, options/missing */
+export function resolveInvocation({ values, origins, cluster }: Parsed): ReplicaInvocation {
+  checkServeMode(values)
+  return {
+    values: { ...values, dataPath: resolveDataPath(values) },
+    origins,
+    cluster: cluster && { file: { path: cluster.file.path } },
+    isTemporary: values.dataPath === undefined,
+  }
+}
