@@ -39,6 +39,8 @@ export interface Process {
   /** The advertised `HOST:PORT` of its internal port. */
   readonly address: string | undefined
   readonly options: FileOptions
+  /** The replica that runs in this gateway's process (`run/combine.ts`). */
+  readonly replica?: Process
 }
 
 /** The order in which a machine's members stop. Each one stops before those that it depends on. */

@@ -49,7 +49,7 @@ const INTERRUPTING = {
 }
 
 /** Returns a hash that changes whenever the process needs a restart. */
-export function fingerprintOf({ role, machine, args, options }: Process): string {
+export function fingerprintOf({ role, machine, args, options, replica }: Process): string {
   const values = Object.entries(options)
     .filter(([flag]) => !WITHOUT_RESTART.includes(flag) && !UNUSED[role].test(flag))
     .map(
@@ -62,7 +62,10 @@ export function fingerprintOf({ role, machine, args, options }: Process): string
             : ''
         }`,
     )
-  return hash('sha256', JSON.stringify([role, machine, args, values.sort()]))
+  return hash(
+    'sha256',
+    JSON.stringify([role, machine, args, values.sort(), replica && fingerprintOf(replica)]),
+  )
 }
 
 /**

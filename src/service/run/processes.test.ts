@@ -3,6 +3,8 @@ import test, { type TestContext } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { silent } from '#base/io/logger.ts'
 import { parseClusterFile } from '#service/cluster-file/cluster-file.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { combineRoles } from './combine.ts'
 import { Processes } from './processes.ts'
 
 const FILE = `cluster: eu
@@ -108,5 +110,49 @@ test('Processes stops every process when it is closed during a change that waits
   assert.deepEqual(
     processes.running.map(({ child }) => child.isRunning()),
     [false, false, false],
+  )
+})
+
+/** Takes the place of a gateway's program. It is ready, but its replica is not if that has `--unready`. */
+const GATEWAY_WITH_REPLICA = `
+  const isUnready = process.argv.lastIndexOf('--unready') > process.argv.indexOf('--')
+  const server = process.getBuiltinModule('http').createServer(({ url }, response) =>
+    response.writeHead(isUnready && url.startsWith('/replica') ? 503 : 200).end())
+  server.listen(0, '127.0.0.1', () => {
+    const http = 'http://127.0.0.1:' + server.address().port
+    process.send({ kind: 'ready', http, replica: { http: http + '/replica' } })
+  })
+  process.on('disconnect', () => process.exit())
+  await new Promise(() => {})`
+
+test('a reload does not stop the last ready replica, although the gateways beside the others are ready', async (t) => {
+  const preload = `--import=data:text/javascript;base64,${btoa(GATEWAY_WITH_REPLICA)}`
+  t.mock.property(process, 'env', { ...process.env, NODE_OPTIONS: preload })
+  const processes = new Processes({ log: silent, args: [], hooks: () => ({ onLine() {} }) })
+  t.after(() => processes.close('SIGKILL'))
+
+  const file = parseClusterFile(FILE, { path: '/etc/drover/drover.yaml', environment: {} })
+  const reload = (...args: string[]) => {
+    const own =
+      file.machines[0]?.processes.filter(({ role }) => role === 'gateway' || role === 'replica') ?? []
+    const all = ['a', 'b'].flatMap((machine) =>
+      own.map((one) => ({ ...one, machine, options: {}, args: one.role === 'replica' ? args : [] })),
+    )
+    return processes.change(combineRoles(all), file)
+  }
+  const untilReady = () => Promise.all(processes.running.map(({ child }) => child.ready))
+
+  await reload()
+  await untilReady()
+  const before = processes.running
+  void reload('--unready')
+  await waitFor('a replacement', 30_000, () => processes.running.find((one) => !before.includes(one)))
+  await untilReady()
+
+  // A ready replacement would count after 2 s.
+  await sleep(3_000)
+  assert.deepEqual(
+    before.map(({ child }) => child.isRunning()),
+    [false, true],
   )
 })

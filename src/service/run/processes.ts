@@ -1,6 +1,6 @@
 /**
  * Supervises the processes of a cluster file, for `drover run` and `drover dev`. Each is started as `drover
- * ROLE --config FILE --machine NAME`. It gets the last valid text of the file in an environment variable, so
+ * ROLE --config FILE --machine NAME`, followed by `-- replica` if a gateway runs one. It gets the last valid text of the file in an environment variable, so
  * no secret appears on a command line. The processes stop one after another, each before those that it
  * depends on. A change of the file replaces them one at a time (`rollout.ts`).
  *
@@ -28,6 +28,7 @@ import type {
 import { Channel, type NoMethods } from '#base/io/channel.ts'
 import { filesOf } from '#service/runtime/credentials/kafka.ts'
 import { fingerprintOf, mayFinishRun } from './changes.ts'
+import { partsOf } from './combine.ts'
 import { createObserver, replacementOf, type Watched } from './readiness.ts'
 import {
   isSame,
@@ -61,9 +62,11 @@ interface Settings {
 }
 
 /** A supervised process. */
-export interface Running extends Started, Watched {
+export interface Running extends Started {
   readonly process: Process
   readonly child: Child
+  /** The readiness of each of its roles is polled by itself. */
+  readonly watched: readonly Watched[]
   /** The text of the cluster file with which it restarts after a crash. A change leaves that of an outdated process. */
   fileText: string
   /** The state that a scheduled job has last reported. */
@@ -116,7 +119,7 @@ export class Processes {
 
       // Forget a rollout that finished a while ago, because a later failure says nothing about its changes.
       if (performance.now() - (this.#finishedAtMs ?? Infinity) > OTHER_ROLES_WAIT_MS)
-        for (const running of before) running.replaces = undefined
+        for (const watched of before.flatMap((running) => running.watched)) watched.replaces = undefined
       this.#finishedAtMs = undefined
 
       // Postpone the change for each job that is in the middle of a run and may finish it.
@@ -172,7 +175,7 @@ export class Processes {
     let warnAtMs = performance.now() + OTHER_ROLES_WAIT_MS
 
     while (steps.length > 0) {
-      const seen = await observe(steps[0]?.old ? this.#running : [])
+      const seen = await observe(steps[0]?.old ? this.#running.flatMap(({ watched }) => watched) : [])
       if (this.#isClosed || isCancelled()) return false
 
       const step = steps.find(({ old }) => old === undefined || mayStopNow(old, seen))
@@ -190,7 +193,9 @@ export class Processes {
         this.#settings.log.warn(
           'the reload waits for a process to become ready; if the file is at fault, fix it and reload',
           {
-            unready: unready.map(([{ child }]) => child.name),
+            unready: this.#running
+              .filter(({ watched }) => unready.some(([one]) => watched.includes(one)))
+              .map(({ child }) => child.name),
             outdated: steps.flatMap(({ old }) => old?.child.name ?? []),
           },
         )
@@ -204,13 +209,16 @@ export class Processes {
   async #take(
     { old, next }: Step<Running>,
     file: ClusterFile,
-    seen: ReadonlyMap<Running, Observation>,
+    seen: ReadonlyMap<Watched, Observation>,
   ): Promise<void> {
     if (old !== undefined) await this.#remove(old)
     if (next === undefined || this.#isClosed) return
 
-    const running = this.#start(next, file)
-    if (old && !isJob(next.role)) running.replaces = replacementOf(old, seen.get(old) as Observation)
+    for (const watched of this.#start(next, file).watched) {
+      const before = old?.watched.find(({ role }) => role === watched.role)
+      if (before && !isJob(next.role))
+        watched.replaces = replacementOf(before, seen.get(before) as Observation)
+    }
   }
 
   async #remove(running: Running): Promise<void> {
@@ -235,7 +243,7 @@ export class Processes {
       if (isJob(role) && !running.child.isRunning())
         this.#setJobState(running, { isRunning: false, failingFromMs: 0 })
 
-      if (role !== 'replica') continue
+      if (!running.roles.includes('replica')) continue
       const replica = new Channel<NoMethods, JobReporterMethods>(running.child.mailbox)
       for (const name of JOBS) {
         const { job } = this.#running.find(({ process }) => isSame(process, { role: name, machine })) ?? {}
@@ -272,21 +280,22 @@ export class Processes {
 
   #start(process: Process, file: ClusterFile): Running {
     const { args, hooks, log, withheldVariables } = this.#settings
-    const { role, command, machine = '' } = process
+    const { role, machine = '' } = process
     const name = nameOf(process, file)
-    const argv = [
-      ...command.split(' '),
-      ...process.args,
-      '--config',
-      file.path,
-      '--machine',
-      machine,
+    const parts = partsOf(process)
+    const argv = parts.flatMap((part) => [
+      ...(part === process ? [] : ['--']),
+      ...part.command.split(' '),
+      ...part.args,
+      ...['--config', file.path, '--machine', machine],
       ...args,
-    ]
+    ])
 
     // If a credential file that the process reads has become invalid, pass its last valid text in a variable.
     const isRead = (path: string): boolean =>
-      Object.entries(process.options).some(([flag, { text }]) => filesOf(flag, text).includes(path))
+      parts
+        .flatMap(({ options }) => Object.entries(options))
+        .some(([flag, { text }]) => filesOf(flag, text).includes(path))
     const withheld = Object.fromEntries(withheldVariables?.(process).map((one) => [one, undefined]) ?? [])
     const source = { fileText: file.text }
     const child = superviseChild(name, [MAIN, ...argv], {
@@ -303,10 +312,12 @@ export class Processes {
     // List the process at once, so that it is stopped even if the rest of its change fails.
     const running = Object.assign(source, {
       role,
+      roles: parts.map((part) => part.role),
       machine: process.machine,
       process,
       fingerprint: fingerprintOf(process),
       child,
+      watched: parts.map((part) => ({ role: part.role, child, isInGateway: part !== process })),
     })
     this.#setRunning([...this.#running, running])
 
@@ -318,10 +329,10 @@ export class Processes {
   }
 }
 
-function mayStopNow(running: Running, seen: ReadonlyMap<Running, Observation>): boolean {
-  const own = seen.get(running) as Observation
-  const others = [...seen.values()].filter((one) => one !== own)
-  return isJob(running.role) || mayStop(own, others)
+function mayStopNow({ role, watched }: Running, seen: ReadonlyMap<Watched, Observation>): boolean {
+  const own = watched.map((one) => seen.get(one) as Observation)
+  const others = [...seen.values()].filter((one) => !own.includes(one))
+  return isJob(role) || own.every((one) => mayStop(one, others))
 }
 
 function isJob(role: Process['role']): boolean {
@@ -333,7 +344,13 @@ function isJob(role: Process['role']): boolean {
  * supervisor may run a role several times, so the name is the process's id. Even then, a role that runs only
  * once is named by its role, unless the file sets its id.
  */
-export function nameOf({ role, machine, options }: Process, { hosts }: ClusterFile): string {
+export function nameOf(process: Process, file: ClusterFile): string {
+  return partsOf(process)
+    .map((part) => nameOfPart(part, file))
+    .join('+')
+}
+
+function nameOfPart({ role, machine, options }: Process, { hosts }: ClusterFile): string {
   if (!isOneHost(hosts)) return role
 
   const id = options['id']?.text ?? role
@@ -356,9 +373,9 @@ function stop({ process: { role, options }, child }: Running, signal: NodeJS.Sig
 }
 
 /** Returns the time that a process has to drain and stop. */
-export function stopMsOf({ options }: Process): number {
+export function stopMsOf({ options, replica }: Process): number {
   return ['drain-delay', 'drain-timeout'].reduce(
     (sum, flag) => sum + (parseDuration(options[flag]?.text ?? '') ?? 0),
-    STOP_MS,
+    STOP_MS + (replica === undefined ? 0 : stopMsOf(replica)),
   )
 }

@@ -18,10 +18,19 @@ const CHECKS: Partial<Record<Process['role'], readonly (readonly [path: string, 
   gateway: [['/ready', 'ready']],
 }
 
-/** A process whose readiness is polled. */
+/** The URLs in a process's "ready" message. A gateway's includes those of its replica, once that has its ports. */
+interface Urls {
+  readonly http?: string
+  readonly admin?: string
+  readonly replica?: Urls
+}
+
+/** One role of a process, whose readiness is polled. */
 export interface Watched {
   readonly role: Process['role']
   readonly child: Pick<Child, 'state'>
+  /** True for a replica in its gateway's process. */
+  readonly isInGateway?: boolean
   /** Set if a recent reload has started it in place of a running process. */
   replaces?: Replaced | undefined
 }
@@ -68,12 +77,15 @@ export function createObserver(): <T extends Watched>(all: readonly T[]) => Prom
   return async (all) => new Map(await Promise.all(all.map(async (one) => [one, await observe(one)] as const)))
 }
 
-async function probe({ role, child }: Watched): Promise<Readiness> {
+async function probe({ role, child, isInGateway }: Watched): Promise<Readiness> {
   const state = child.state()
   if (state.kind !== 'ready') return state.kind
 
+  const urls = isInGateway ? (state as Urls).replica : (state as Urls)
+  if (urls === undefined) return 'failing'
+
   // Skip a gateway that has only an HTTPS port, because its certificate does not name the address that it listens on.
-  const { http, admin: url = http } = state as { readonly http?: string; readonly admin?: string }
+  const { http, admin: url = http } = urls
   const checks = CHECKS[role]
   if (checks === undefined || !url?.startsWith('http:')) return 'ready'
 

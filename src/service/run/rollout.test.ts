@@ -3,6 +3,7 @@ import test from 'node:test'
 import { parseClusterFile } from '#service/cluster-file/cluster-file.ts'
 import type { Process } from '#service/cluster-file/processes.ts'
 import { fingerprintOf } from './changes.ts'
+import { combineRoles, partsOf } from './combine.ts'
 import { mayStop, type Observation, planRollout, type Readiness } from './rollout.ts'
 
 const FILE = `cluster: eu
@@ -23,10 +24,15 @@ function processesIn(text: string): Process[] {
   return machines.flatMap(({ processes }) => processes)
 }
 
-function planOf(text: string): string {
-  const running = processesIn(FILE).map((one) => ({ ...one, fingerprint: fingerprintOf(one) }))
-  const name = (one: Process | undefined): string => (one ? `${one.machine}-${one.role}` : '')
-  return planRollout(running, processesIn(text))
+function planOf(text: string, { from = FILE, arrange = (all: Process[]) => all } = {}): string {
+  const rolesOf = (one: Process) => partsOf(one).map(({ role }) => role)
+  const running = arrange(processesIn(from)).map((one) => ({
+    ...one,
+    roles: rolesOf(one),
+    fingerprint: fingerprintOf(one),
+  }))
+  const name = (one: Process | undefined): string => (one ? `${one.machine}-${rolesOf(one).join('+')}` : '')
+  return planRollout(running, arrange(processesIn(text)))
     .map(({ old, next }) => (name(old) === name(next) ? name(old) : `${name(old)}>${name(next)}`))
     .join(' ')
 }
@@ -46,6 +52,23 @@ test('planRollout pairs a renamed process with its successor, and removes a repl
     planOf(FILE.replace('500', '600').replace('replica, gateway, dashboard', 'gateway')),
     'a-dashboard> b-replica a-replica>',
   )
+})
+
+test('planRollout restarts a process with both roles if either has changed', () => {
+  const plan = (text: string) => planOf(text, { arrange: combineRoles })
+  assert.equal(plan(FILE), '')
+  assert.equal(plan(FILE.replace('500', '600')), 'b-replica a-gateway+replica')
+  assert.equal(plan(`${FILE}gateway: { cacheSize: 1GiB }`), 'a-gateway+replica')
+})
+
+test('planRollout stops the old process of a role before that role starts in another', () => {
+  for (const role of ['replica', 'gateway']) {
+    const apart = FILE.replace('[replica]', `[${role}]`)
+    const together = FILE.replace('[replica]', '[replica, gateway]')
+    const steps = (from: string, text: string) => planOf(text, { from, arrange: combineRoles }).split(' ')
+    assert.ok(steps(apart, together).includes(`b-${role}>b-gateway+replica`))
+    assert.ok(steps(together, apart).includes(`b-gateway+replica>b-${role}`))
+  }
 })
 
 function seen(role: Process['role'], readiness: Readiness, more: Partial<Observation> = {}): Observation {

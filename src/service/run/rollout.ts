@@ -3,10 +3,11 @@
  * time, each after those that it depends on, and each replacement must be ready before the next process stops.
  *
  * Invariant: while a role has several processes, the last one that serves never stops, nor the last replica
- * with the full state.
+ * with the full state. A process with two roles stops only if both may.
  */
 import { type Process, STOP_ORDER } from '#service/cluster-file/processes.ts'
 import { fingerprintOf } from './changes.ts'
+import { partsOf } from './combine.ts'
 
 /**
  * How long an unready replacement delays the other roles. The cause may be outside this machine, such as a node that
@@ -19,6 +20,8 @@ const UNREADY_MS = 10_000
 /** Identifies a running process, and the options and credentials with which it was started. */
 export interface Started extends Pick<Process, 'role' | 'machine'> {
   readonly fingerprint: string
+  /** The roles that it runs: its own and, in a gateway's process, perhaps a replica. */
+  readonly roles: readonly Process['role'][]
 }
 
 /** Stops `old`, and then starts `next`. At least one of them is present. */
@@ -34,7 +37,7 @@ export interface Step<T> {
 const READINESS = ['failing', 'starting', 'unready', 'incomplete', 'ready'] as const
 export type Readiness = (typeof READINESS)[number]
 
-/** The state of a running process during a rollout. */
+/** The state of one role of a running process during a rollout. */
 export interface Observation {
   readonly role: Process['role']
   readonly readiness: Readiness
@@ -48,18 +51,23 @@ export interface Observation {
 
 /** Lists the steps that turn the `running` processes into the `wanted` ones, in their preferred order. */
 export function planRollout<T extends Started>(running: readonly T[], wanted: readonly Process[]): Step<T>[] {
-  const added = wanted.filter((one) => !running.some((old) => isSame(one, old)))
+  const sharesRole = (old: T, next: Process): boolean =>
+    partsOf(next).some(({ role }) => old.roles.includes(role))
+  const succeeds = (old: T, next: Process): boolean => old.machine === next.machine && sharesRole(old, next)
+
+  const added = wanted.filter((one) => !running.some((old) => succeeds(old, one)))
   const steps: Step<T>[] = []
   for (const old of running) {
     // Let an added process replace a removed one of its role, because it may have taken over its ports and data.
-    const index = added.findIndex(({ role }) => role === old.role)
-    const next = wanted.find((one) => isSame(one, old)) ?? (index < 0 ? undefined : added.splice(index, 1)[0])
+    const index = added.findIndex((one) => sharesRole(old, one))
+    const next =
+      wanted.find((one) => succeeds(old, one)) ?? (index < 0 ? undefined : added.splice(index, 1)[0])
     if (next === undefined || fingerprintOf(next) !== old.fingerprint) steps.push({ old, next })
   }
 
   // Begin with the jobs, which serve nobody, and with the roles that leave the machine and so free their ports.
   const isFirst = ({ old }: Step<T>): boolean =>
-    stopRankOf(old as T) < 0 || !wanted.some(({ role }) => role === old?.role)
+    stopRankOf(old as T) < 0 || !wanted.some((one) => sharesRole(old as T, one))
 
   // Within a role, remove a process only after the remaining ones have restarted.
   const rolled = steps
@@ -68,7 +76,7 @@ export function planRollout<T extends Started>(running: readonly T[], wanted: re
   return [...steps.filter(isFirst), ...added.map((next) => ({ next })), ...rolled]
 }
 
-/** Decides whether a process may stop now, given all `others` on its machine. */
+/** Decides whether a role may stop now, given the roles of the other processes on its machine. */
 export function mayStop(own: Observation, others: readonly Observation[]): boolean {
   // A replacement that is not back may always be replaced again, because the new file may be its fix.
   const isServing = isAtLeast(own.readiness, 'incomplete')

@@ -8,6 +8,7 @@ import { readCheckedFile, writeCheckedFile } from '#base/io/node/disk/small-file
 import { checkMachine } from '#service/cluster-file/inputs.ts'
 import { openCluster } from '#service/cluster-file/machine.ts'
 import { fingerprintOf } from './changes.ts'
+import { combineRoles, partsOf } from './combine.ts'
 import { readProcessLists, saveProcessList } from './process-list.ts'
 import { describeReload } from './run.ts'
 
@@ -38,10 +39,13 @@ function setUp(t: TestContext) {
 
     /** Saves the list of a supervisor that runs the unchanged file. */
     async supervise(roles: string): Promise<void> {
-      const processes = checkMachine(await open({}), roles).processes.map((one) => ({
+      const processes = combineRoles(checkMachine(await open({}), roles).processes).map((one) => ({
         role: one.role,
+        roles: partsOf(one).map(({ role }) => role),
         machine: one.machine,
-        name: one.role,
+        name: partsOf(one)
+          .map(({ role }) => role)
+          .join('+'),
         fingerprint: fingerprintOf(one),
       }))
       saveProcessList(path, { machine: 'a', roles, chainId: '1337', processes })
@@ -83,7 +87,7 @@ test('describeReload joins the two supervisors of systemd, and names the roles o
   await supervise('master')
   const changes = { replica: { stateHistory: 600 }, master: { client: 'reth.ipc' } }
   assert.match(await dryRun(), /restart nothing\.$/)
-  assert.match(await dryRun(changes), /time:\n {2}restart master\n {2}restart replica$/)
+  assert.match(await dryRun(changes), /time:\n {2}restart master\n {2}restart gateway\+replica$/)
   assert.match(await dryRun(changes, 'master'), /time:\n {2}restart master$/)
 })
 

@@ -16,6 +16,7 @@ import type { ClusterFile } from '#service/cluster-file/cluster-file.ts'
 import { checkMachine, checkReload } from '#service/cluster-file/inputs.ts'
 import { type ClusterContext, openCluster } from '#service/cluster-file/machine.ts'
 import type { Process } from '#service/cluster-file/processes.ts'
+import { combineRoles } from './combine.ts'
 import { type ProcessList, readProcessLists, saveProcessList } from './process-list.ts'
 import { nameOf, Processes, type Running, stopMsOf } from './processes.ts'
 import { planRollout } from './rollout.ts'
@@ -33,8 +34,9 @@ export async function runMachine(cluster: ClusterContext, values: Settings): Pro
       machine: name,
       roles: values.roles,
       chainId,
-      processes: running.map(({ role, machine, fingerprint, child }) => ({
+      processes: running.map(({ role, roles, machine, fingerprint, child }) => ({
         role,
+        roles,
         machine,
         fingerprint,
         name: child.name,
@@ -54,7 +56,7 @@ export async function runMachine(cluster: ClusterContext, values: Settings): Pro
   const start = async () => {
     log.info('starting', { machine: machine.name, roles: machine.processes.map(({ role }) => role) })
     for (const warning of cluster.file.warnings) log.warn('review the cluster file', { reason: warning })
-    await processes.change(machine.processes, cluster.file)
+    await processes.change(combineRoles(machine.processes), cluster.file)
     return { machine: machine.name }
   }
 
@@ -71,7 +73,7 @@ export async function runMachine(cluster: ClusterContext, values: Settings): Pro
       if (own !== reloads) return
 
       saveAccepted(next.file, process.env, log)
-      const restarted = await processes.change(wanted.processes, next.file)
+      const restarted = await processes.change(combineRoles(wanted.processes), next.file)
       if (restarted === undefined) log.info('the reload was interrupted by a signal')
       else log.info('reloaded the cluster file', { restarted })
     } catch (error) {
@@ -135,7 +137,7 @@ function describeSteps(
   wanted: readonly Process[],
   file: ClusterFile,
 ): string[] {
-  return planRollout(running, wanted).map(({ old, next }) => {
+  return planRollout(running, combineRoles(wanted)).map(({ old, next }) => {
     const nextName = next && nameOf(next, file)
     if (old === undefined) return `  start ${nextName}`
     if (next === undefined) return `  stop ${old.name}`
