@@ -2,6 +2,7 @@
  * Makes a worker thread of a process under test crash or hang. The process preloads this file in every thread, and each
  * thread watches a directory for a file with its name.
  */
+import { spawnSync } from 'node:child_process'
 import { existsSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { isMainThread, threadName } from 'node:worker_threads'
@@ -33,7 +34,8 @@ function takeFault(file: string): void {
   const fault = readFileSync(file, 'utf8')
   rmSync(file)
   if (fault === 'crash') throw new Error('an injected crash')
-  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, Number(fault))
+  // Block in native code, where the thread cannot be terminated.
+  spawnSync('sleep', [String(Number(fault) / 1_000)])
 }
 
 const dir = process.env[VARIABLE]

@@ -75,6 +75,7 @@ export async function startParts<Owner extends Methods<Owner>, Part extends Meth
 ): Promise<void> {
   const firstStarts = Array.from({ length: threads.count }, () => Promise.withResolvers<void>())
   const running = new Map<Channel<OwnerMethods, PartMethods>, Promise<void>>()
+  const latestPorts = new Map<number, MessagePort>()
   scope.defer(async () => {
     for (const channel of running.keys()) channel.notify('stop', undefined)
     const timeout = Promise.withResolvers<void>()
@@ -85,6 +86,10 @@ export async function startParts<Owner extends Methods<Owner>, Part extends Meth
 
   threads.connect((index, port) => {
     if (scope.signal.aborted) return port.close()
+
+    // Disconnect the thread's predecessor, which may hang without ever exiting.
+    latestPorts.get(index)?.close()
+    latestPorts.set(index, port)
 
     const channel = new Channel<OwnerMethods, PartMethods>(createMailbox(port))
     const started = Promise.withResolvers<void>()

@@ -9,6 +9,7 @@ import { Channel, unlessClosed } from '#base/io/channel.ts'
 import { memoryLimitBytes } from '#base/io/node/memory/memory.ts'
 import { createMailbox } from '#base/io/node/thread/mailbox.ts'
 import { waitForTick } from '#base/io/ticks.ts'
+import { Fault } from '#base/lib/fault.ts'
 import { RestartPolicy } from '#base/lib/restart-policy.ts'
 import { credentialVariables } from '#service/runtime/credentials/accepted-credentials.ts'
 import type { Runtime } from '#service/runtime/runtime.ts'
@@ -127,8 +128,11 @@ export class RpcThreads {
     })
 
     alive.add(thread)
-    void thread.exited.then(() => {
-      alive.delete(thread)
+    void thread.exited.then(() => alive.delete(thread))
+
+    // Replace a thread that hangs without waiting for its exit. Native code or a stalled disk may delay that for ever.
+    const hung = Promise.withResolvers<void>()
+    const exited = Promise.race([thread.exited, hung.promise]).then(() => {
       this.#running.delete(index)
       control.close()
     })
@@ -136,8 +140,16 @@ export class RpcThreads {
 
     this.#running.set(index, control)
     for (const role of this.#roles.keys()) this.#addRole(role, index, control)
-    scope.spawn('watch an RPC thread', (signal) => this.#watch({ index, thread, control }, signal))
-    return thread
+    scope.spawn('watch an RPC thread', async (signal) => {
+      if (!(await this.#waitForHang(index, control, signal))) return
+      thread.kill()
+      hung.resolve()
+    })
+
+    const timedOut = hung.promise.then(() => {
+      throw new Fault('thread/failed', `thread rpc ${index} is unresponsive`)
+    })
+    return { ...thread, exited, stopped: Promise.race([thread.stopped, timedOut]) }
   }
 
   #addRole(role: Role, index: number, control: Control): void {
@@ -147,18 +159,10 @@ export class RpcThreads {
   }
 
   /**
-   * Terminates the thread if it stops responding. Its silence is counted in ticks instead of elapsed time, so that a
-   * pause of the whole process is not blamed on it.
+   * Resolves with true if the thread stops responding, or with false once it has exited. Its silence is counted in ticks
+   * instead of elapsed time, so that a pause of the whole process is not blamed on it.
    */
-  async #watch(
-    {
-      index,
-      thread,
-      control,
-    }: { readonly index: number; readonly thread: Thread; readonly control: Control },
-    signal: AbortSignal,
-  ): Promise<void> {
-    const { clock, log } = this.#deps
+  async #waitForHang(index: number, control: Control, signal: AbortSignal): Promise<boolean> {
     let silentMs = 0
 
     while (this.#running.get(index) === control) {
@@ -169,12 +173,10 @@ export class RpcThreads {
         void unlessClosed(control.request('ping', undefined))
       }
 
-      if (silentMs >= threadLimits.threadTimeoutMs.value) {
-        log.warn('terminating an unresponsive thread', { thread: `rpc ${index}` })
-        return thread.kill()
-      }
-      await waitForTick(clock, PING_INTERVAL_MS, signal)
+      if (silentMs >= threadLimits.threadTimeoutMs.value) return true
+      await waitForTick(this.#deps.clock, PING_INTERVAL_MS, signal)
     }
+    return false
   }
 
   async #stop(thread: Thread): Promise<void> {

@@ -40,6 +40,8 @@ import { CHANGING_ACCOUNT, openGethRig } from './geth-rig.ts'
 const WORKERS = sized(2, 3)
 /** Longer than a read lease. */
 const PAUSE_MS = 3_000
+/** Longer than a thread may be unresponsive. */
+const HANG_MS = 16_000
 const CALLER_SLOTS = 12
 const SOCKET_UNITS = 10
 const WAIT_MS = 60_000
@@ -307,8 +309,8 @@ test('a gateway with several threads and a replica', needs('geth'), async (t) =>
   })
 
   await t.test('replaces a thread that hangs', FULL_SIZE_ONLY, async () => {
-    await injectFault(dir, 'rpc 1', Infinity)
-    await gateway.waitForLog(/terminating an unresponsive thread/)
+    await injectFault(dir, 'rpc 1', HANG_MS)
+    await gateway.waitForLog(/rpc 1 is unresponsive/)
     await allReady(admin, WORKERS)
     await replicaServes()
   })

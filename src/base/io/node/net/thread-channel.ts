@@ -9,8 +9,8 @@
  * nothing has been read.
  */
 import { once } from 'node:events'
-import { closeSync, mkdtempSync, rmSync } from 'node:fs'
-import { connect, createServer, type Socket } from 'node:net'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { connect, createServer, Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
@@ -98,7 +98,8 @@ function createDescriptorChannel(addon: DescriptorDuplicator): ThreadChannel {
     close() {
       isClosed = true
       port1.close()
-      for (const { fd } of waiting().splice(0)) closeSync(fd)
+      // Close through a socket, because in a worker thread `closeSync` warns of a descriptor that it has not opened.
+      for (const { fd } of waiting().splice(0)) new Socket({ fd }).destroy()
     },
   }
 }
