@@ -214,6 +214,7 @@ groups:
           label_replace(drover_gateway_routable_replicas == 1 and on (cluster) count by (cluster) (up{job="drover-replica"}) > 1, "code", "gateway/one-replica", "", "")
           or label_replace(up{job="drover-gateway"} == 1 unless on (instance) drover_gateway_head_block, "code", "gateway/no-head", "", "")
           or label_replace(increase(drover_master_maintenance_alarms_total{reason="too_few_clients"}[1h]) > 0, "code", "maintenance/too-few-nodes", "", "")
+          or label_replace(drover_evm_sandboxed == 1, "code", "evm/sandboxed", "", "")
           or drover_gateway_condition{code="gateway/no-full-state"} == 1
         for: 60s
         labels:
@@ -223,11 +224,13 @@ groups:
             {{- if eq $labels.code "gateway/one-replica" }}{{ $labels.instance }}: the gateway has only one replica left (gateway/one-replica){{ end }}
             {{- if eq $labels.code "gateway/no-head" }}{{ $labels.instance }}: the gateway has had no head to serve since it started (gateway/no-head){{ end }}
             {{- if eq $labels.code "maintenance/too-few-nodes" }}{{ $labels.instance }}: within the last hour, too few nodes were serving while one was under maintenance (maintenance/too-few-nodes){{ end }}
+            {{- if eq $labels.code "evm/sandboxed" }}{{ $labels.instance }}: the EVM runs in WebAssembly after a crash: results are the same, but calls cost more (evm/sandboxed){{ end }}
             {{- if eq $labels.code "gateway/no-full-state" }}{{ $labels.instance }}: no replica has the full state any longer: the node serves the state that they lack (gateway/no-full-state){{ end }}
           description: |-
             {{- if eq $labels.code "gateway/one-replica" }}drover status shows the state of the others.{{ end }}
             {{- if eq $labels.code "gateway/no-head" }}Get one replica ready, or wait until the node has synced; /ready gives the reason.{{ end }}
             {{- if eq $labels.code "maintenance/too-few-nodes" }}Start the other nodes or end the maintenance; drover maintain --status shows each node.{{ end }}
+            {{- if eq $labels.code "evm/sandboxed" }}Report the crash; to run natively again, restart a day after it, or delete addon-crash in the data directory first.{{ end }}
             {{- if eq $labels.code "gateway/no-full-state" }}Start a replica that has it, or wait until one has restored or copied it. If all replicas are meant to be on-demand, restart the gateways.{{ end }}
           runbook: docs/reference/runbooks.md#droverredundancylow
       - alert: DroverMemberBehind

@@ -41,6 +41,7 @@ const UNRECORDED_FILES = {
   'no later process reads them': ['spools, prefetched witnesses', 'audit and request logs', 'compile cache'],
   'they are hints, or are created again': [
     'markers of a repair; `accused`, `scrub-cursor*`, `*.bus-error`, `crashes`',
+    '`addon-crash`',
     'links to `--base-datadir`',
     'an unfinished snapshot',
     'process list',

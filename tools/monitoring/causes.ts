@@ -155,6 +155,10 @@ export const CONDITION_ALERTS = {
     details:
       'You can also lower `replica.computeThreads`, or [limit a key](api-keys.md) that sends many large traces or log queries.',
   },
+  'evm/sandboxed': {
+    alert: 'DroverRedundancyLow',
+    expression: withCode('evm/sandboxed', 'drover_evm_sandboxed == 1'),
+  },
   'gateway/finality-reverted': { alert: 'DroverFeedCorrupt' },
   'gateway/head-stalled': {
     alert: 'DroverReplicaFaulty',

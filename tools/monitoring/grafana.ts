@@ -31,7 +31,7 @@ const ROWS: readonly (readonly [title: string, names: RegExp])[] = [
   ['Control store', /^drover_control_/],
   ['WebSockets and subscriptions', /^drover_(websocket|subscription)_/],
   ['Gossip', /^drover_gossip_/],
-  ['Processes', /^drover_(build|job|datadir|peers|thread|tracing)_/],
+  ['Processes', /^drover_(build|evm|job|datadir|peers|thread|tracing)_/],
   ['Memory', /^drover_memory_/],
 ]
 

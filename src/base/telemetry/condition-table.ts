@@ -256,6 +256,14 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'error',
   },
+  'evm/sandboxed': {
+    message: 'the EVM runs in WebAssembly after a crash: results are the same, but calls cost more',
+    resolved: 'the EVM runs natively',
+    remedy:
+      'report the crash; to run natively again, restart a day after it, or delete addon-crash in the data directory first',
+    ready: 'ready',
+    level: 'warn',
+  },
   'gateway/head-stalled': {
     message: 'the served head is stalled although a newer head exists',
     resolved: 'the served head is advancing again',

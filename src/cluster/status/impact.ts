@@ -73,6 +73,7 @@ const IMPACT_OF = {
   'master/call-differs': 'node',
   'master/local-store': 'node',
 
+  'evm/sandboxed': 'latent',
   'replica/trace-format-mismatch': 'latent',
   'replica/short-history': 'latent',
   'trie/no-state': 'latent',

@@ -32,6 +32,7 @@ import { readGenesisBlock } from '#service/runtime/genesis-file.ts'
 import { resolveId } from '#service/runtime/datadir/member-id.ts'
 import { checkLinkAddress } from '#service/runtime/members.ts'
 import { preparePort } from '#service/runtime/ports/port.ts'
+import { loadCrashRecord, reportAddonCrash } from '#service/runtime/addon-crash.ts'
 import { createRuntime } from '#service/runtime/runtime.ts'
 import { exportSaturation } from '#service/runtime/telemetry/saturation.ts'
 import { runService } from '#service/runtime/lifecycle/service.ts'
@@ -57,6 +58,7 @@ export async function runMaster({
   cluster,
 }: Invocation<typeof masterCommandOptions>): Promise<void> {
   const values = { ...given, id: await resolveId('master', given) }
+  loadCrashRecord(values.dataPath)
   const runtime = createRuntime(values.id, values)
   const { log, clock, random, transport, secret, scope } = runtime
 
@@ -102,6 +104,7 @@ export async function runMaster({
       // Omit the resource usage of a dev node, because its tiny chain makes the figures unrepresentative.
       clientCounters: started?.statusSource.now()?.isDevNode === false ? readClientUsage() : undefined,
     })
+    port.reportParts.push(reportAddonCrash(runtime))
     await serveReports(port, { name: values.id, role: 'master', describe, cluster, disk: values }, runtime)
 
     requireSecretUnlessLocal(`${values.host}:${values.port}`, secret, 'master')

@@ -1,6 +1,8 @@
 /** What a replica's process decides once, however often the replica is restarted within it. */
+import { dirname } from 'node:path'
 import type { Invocation } from '#service/cluster-file/machine.ts'
 import { checkServeMode, type replicaCommandOptions } from '#service/options/roles/replica.ts'
+import { loadCrashRecord } from '#service/runtime/addon-crash.ts'
 import { storeLimits } from '#store/lmdb/limits.ts'
 import { resolveDataPath } from './on-demand.ts'
 
@@ -24,11 +26,15 @@ export interface ReplicaUrls {
   readonly http: string
 }
 
-/** Chooses the data directory. @throws Fault options/invalid, options/missing */
+/** Chooses the data directory, and the build of the EVM. @throws Fault options/invalid, options/missing */
 export function resolveInvocation({ values, origins, cluster }: Parsed): ReplicaInvocation {
   checkServeMode(values)
+  const dataPath = resolveDataPath(values)
+  // A temporary directory does not outlast the process, but its parent does.
+  loadCrashRecord(values.dataPath ?? dirname(dataPath))
+
   return {
-    values: { ...values, dataPath: resolveDataPath(values) },
+    values: { ...values, dataPath },
     origins,
     cluster: cluster && { file: { path: cluster.file.path } },
     isTemporary: values.dataPath === undefined,

@@ -8,6 +8,7 @@ import { urlOf } from '#base/lib/url-format.ts'
 import { waitForTick } from '#base/io/ticks.ts'
 import { configText } from '#ethereum/chain/fork/later-forks.ts'
 import { resolveChainId, feedOpener, type FeedSettings } from '#service/runtime/feed.ts'
+import { reportAddonCrash } from '#service/runtime/addon-crash.ts'
 import { createRuntime, type Runtime } from '#service/runtime/runtime.ts'
 import { resolveId } from '#service/runtime/datadir/member-id.ts'
 import { ownRelease } from '#service/runtime/release.ts'
@@ -150,6 +151,7 @@ export async function prepareReplica({
       ...describeReplica(status, { draining }),
       head: runtime.meter.threadTotal('drover_replica_head_block'),
     })
+    port.reportParts.push(reportAddonCrash(runtime))
     await serveReports(port, { name: values.id, role: 'replica', describe, cluster, disk: values }, runtime)
 
     return {

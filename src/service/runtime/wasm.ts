@@ -13,19 +13,26 @@ import type { Allocator } from '#base/io/node/memory/allocator.ts'
 import type { DescriptorDuplicator } from '#base/io/node/net/thread-channel.ts'
 import type { DescriptorTable } from '#base/io/node/process/descriptors.ts'
 import { loadNative, warnOfFallback } from '#base/io/node/process/native-modules.ts'
+import { type CrashRecorder, hasAddonCrashed, recordCrashes } from './addon-crash.ts'
 
 /** The path of the `crates` directory, relative to this file. */
 const CRATES = '../../../crates'
 
 /** Everything that the native addon provides. */
-type Addon = NativeCode & EvmAddon & StateAddon & Allocator & DescriptorTable & DescriptorDuplicator
+type Addon = NativeCode &
+  EvmAddon &
+  StateAddon &
+  Allocator &
+  CrashRecorder &
+  DescriptorTable &
+  DescriptorDuplicator
 
 let loaded: Addon | undefined
 
 /** Installs the prebuilt WebAssembly module and the available native code in this thread. */
 export function installPrebuiltWasm(): void {
   installWasm(new WebAssembly.Module(readFileSync(new URL(`${CRATES}/evm/drover_evm.wasm`, import.meta.url))))
-  installNativeCode(loadAddon() ?? loadSecp256k1())
+  installNativeCode((hasAddonCrashed() ? undefined : loadAddon()) ?? loadSecp256k1())
   warnOfFallback('evm')
   warnOfFallback('secp256k1')
 }
@@ -40,7 +47,10 @@ export function loadAddon(): Addon | undefined {
   loaded ??= addon && {
     ...addon,
     state: addon,
-    newEvm: (imports) => new NativeInstance(addon, imports),
+    newEvm(imports) {
+      recordCrashes(addon)
+      return new NativeInstance(addon, imports)
+    },
   }
   return loaded
 }
