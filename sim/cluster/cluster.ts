@@ -23,7 +23,7 @@ import { gatewayProgram } from './gateway.ts'
 import { createLocalStoreDisk, type LocalStoreDisk } from './local-store.ts'
 import { masterProgram, type MasterSettings } from './master.ts'
 import type { Tries } from '#sim/scenario/options.ts'
-import { replicaProgram } from './replica.ts'
+import { type ReplicaDeps, replicaProgram } from './replica.ts'
 import { createCorruption, type Corruption } from './faulty-replica.ts'
 import type { Dishonesty } from '#sim/fault/dishonest-master.ts'
 import type { FollowPolicy } from '#gateway/head/machine/follow-node.ts'
@@ -85,6 +85,7 @@ export interface Replica extends StatefulProcess {
   /** Base store for state fetched on demand. Used only if the feed did not start at genesis. */
   readonly base: StoreDisk
   readonly corruption: Corruption
+  readonly locals: ReplicaDeps['locals']
 }
 
 export interface ClusterOptions {
@@ -95,6 +96,8 @@ export interface ClusterOptions {
   readonly gateways: number
   /** Default: 1. */
   readonly gatewayWorkers?: number
+  /** Puts each gateway into the process of the replica with its index, if there is one. */
+  readonly sharesProcesses?: boolean
   readonly masters: number
   readonly replicas: number
   readonly heartbeatMs: number
@@ -164,6 +167,7 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
           replicas: replicas.map(({ process }) => process.name),
           masters: masters.map(({ process }) => process.name),
           workers: gatewayWorkers,
+          locals: options.sharesProcesses ? replicas[i]?.locals : undefined,
           world,
           network,
           requestTimeMaxMs: options.requestTimeMaxMs,
@@ -178,6 +182,8 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
         }),
       ),
   )
+  for (const [i, gateway] of options.sharesProcesses ? gateways.entries() : [])
+    replicas[i]?.process.pauseWith(gateway)
   const auditor = new SimProcess('auditor', world, auditorProgram({ network, monitor }))
   const processes = [
     feed,
@@ -266,12 +272,14 @@ function createReplicas(
   return times(options.replicas, (i) => {
     const trie = options.tries?.replicas[i] === true
     const corruption = createCorruption()
+    const locals: Replica['locals'] = []
     const base = createStoreDisk()
     if (options.isAttached && world.random.child(`old base ${i}`).chance(0.5)) seedStaleBase(base)
     const made = createStatefulProcess(`replica-${i}`, { world, trie }, (disk, faults) =>
       replicaProgram({
         health: deps.health,
         corruption,
+        locals,
         trie,
         base,
         masters: masters.map(({ process }) => process.name),
@@ -284,7 +292,7 @@ function createReplicas(
         random: world.random.child(`replica disk ${i}`),
       }),
     )
-    return { ...made, base, corruption }
+    return { ...made, base, corruption, locals }
   })
 }
 

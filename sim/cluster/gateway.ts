@@ -13,6 +13,7 @@ import { createTransport } from '#sim/net/transport.ts'
 import { noopMeter } from '#sim/world/meter.ts'
 import type { Incarnation, Program } from '#sim/world/incarnation.ts'
 import { GATEWAY_PORT, linkAddress, masterLinkAddress, SECRET } from './addresses.ts'
+import type { ReplicaDeps } from './replica.ts'
 import { aborted } from '#base/lib/abort.ts'
 import type { FollowPolicy } from '#gateway/head/machine/follow-node.ts'
 import { GATEWAY_DEFAULTS } from '#gateway/testing/defaults.ts'
@@ -24,6 +25,8 @@ export interface GatewayDeps {
   readonly replicas: readonly string[]
   readonly masters: readonly string[]
   readonly workers: number
+  /** The RPC threads of a replica in the same process. Each worker calls the one with its index directly. */
+  readonly locals: ReplicaDeps['locals'] | undefined
   readonly world: World
   readonly network: Network
   /** The control store, or undefined for a standalone gateway. */
@@ -90,7 +93,11 @@ export function gatewayProgram(deps: GatewayDeps): Program {
       return {
         thread,
         inbox,
-        gateway: startGatewayWorker(settings, { ...ioOf(thread, deps), main: port }, scope),
+        gateway: startGatewayWorker(
+          settings,
+          { ...ioOf(thread, deps), main: port, local: () => deps.locals?.[i]?.() },
+          scope,
+        ),
       }
     })
     const spread = incarnation.random.child('requests')

@@ -26,6 +26,7 @@ import type { Program } from '#sim/world/incarnation.ts'
 import { openStore } from '#store/open-store.ts'
 import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
 import { threadAddress } from '#base/io/net/transport.ts'
+import type { LocalReplica } from '#cluster/link/local.ts'
 import type { ChannelMessage } from '#base/io/channel.ts'
 import { FEED, linkAddress, SECRET } from './addresses.ts'
 import { startStateFetch } from './state-fetch.ts'
@@ -52,6 +53,8 @@ export interface ReplicaDeps {
   /** Each incarnation registers here, under the name of its process. */
   readonly health: Map<string, MemberHealth>
   readonly corruption: Corruption
+  /** For each running RPC thread, the function with which a gateway in that thread finds it. */
+  readonly locals: (() => LocalReplica | undefined)[]
 }
 
 /** Small enough that some reorgs need several transactions. */
@@ -105,7 +108,7 @@ export function replicaProgram(deps: ReplicaDeps): Program {
         signal,
       ),
     )
-    const serve = (thread: number): Promise<unknown> => {
+    const serve = (thread: number): ReturnType<typeof startRpcService> => {
       const [applierEnd, rpcEnd] = mailboxPair<ChannelMessage>(incarnation)
       rpcThreads.add(applierEnd)
       return startRpcService(
@@ -142,7 +145,10 @@ export function replicaProgram(deps: ReplicaDeps): Program {
         scope,
       )
     }
-    for (let thread = 0; thread < deps.streams; thread++) await serve(thread)
+    for (let thread = 0; thread < deps.streams; thread++) {
+      const service = await serve(thread)
+      deps.locals[thread] = () => (incarnation.isAlive() ? service.local() : undefined)
+    }
     await Promise.race([aborted(incarnation.signal), scope.failed])
     await scope.close()
   }

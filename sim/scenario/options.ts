@@ -116,6 +116,21 @@ export function drawLocalStores({ scenario }: ScenarioOptions, { masters }: Size
   )
 }
 
+/** The scenarios whose faults suit a gateway and a replica in one process. The others single out either role. */
+const SHARING_SCENARIOS: readonly ScenarioName[] = [
+  'mixed',
+  'gateways',
+  'crashes',
+  'reorgs',
+  'lagging',
+  'attached',
+]
+
+/** Returns whether gateways run in the processes of the replicas. */
+export function drawSharedProcesses({ scenario }: ScenarioOptions, random: Prng): boolean {
+  return SHARING_SCENARIOS.includes(scenario) && random.chance(0.5)
+}
+
 /** Scenarios whose first phase is longer, to fit several maintenances, pauses or stalls in a row. */
 const FAULTS_MS_MIN: Partial<Record<ScenarioName, number>> = {
   maintenance: 12_000,

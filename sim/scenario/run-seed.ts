@@ -35,6 +35,7 @@ import { createHosts, type OutageSummary } from './hosts.ts'
 import {
   drawBlocksBefore,
   drawLocalStores,
+  drawSharedProcesses,
   drawSizes,
   drawTries,
   faultsMsOf,
@@ -206,6 +207,7 @@ export function createSimulation(options: ScenarioOptions, world: World) {
       gateways: drawGatewayCount(),
       // The runs with zones are long, and each worker adds the statuses of all members.
       gatewayWorkers: hasZones ? 1 : world.random.child('gateway workers').between(1, 2),
+      sharesProcesses: drawSharedProcesses(options, world.random.child('shared processes')),
       losesPower,
       followNode: followsNode(options.scenario) && !(losesPower && world.seed % 3 === 0) ? 'auto' : 'never',
       isProduction: hasZones,

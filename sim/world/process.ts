@@ -53,6 +53,8 @@ export class SimProcess {
   #shouldRun = false
   #rate = 1
   #wallOffsetMs = 0
+  /** The other role in the same process. */
+  #partner: SimProcess | undefined
 
   constructor(name: string, world: World, program: Program) {
     this.name = name
@@ -113,11 +115,17 @@ export class SimProcess {
       if (this.#incarnation === incarnation) this.#endIncarnation('did not stop in time and is killed')
     })
   }
+  /** Makes two roles pause and resume together, as they do in one process. Each still restarts by itself. */
+  pauseWith(other: SimProcess): void {
+    this.#partner = other
+    other.#partner = this
+  }
   pause(): void {
     if (this.#incarnation === undefined || this.#isPaused) return
     this.#isPaused = true
     this.#pausedMs = this.#world.scheduler.nowMs()
     this.#world.trace.line(this.name, 'is paused')
+    this.#partner?.pause()
   }
   resume(): void {
     if (!this.#isPaused) return
@@ -125,6 +133,7 @@ export class SimProcess {
     this.#lastPause = { fromMs: this.#pausedMs, untilMs: this.#world.scheduler.nowMs() }
     this.#world.trace.line(this.name, 'is resumed')
     for (const event of this.#held.splice(0)) this.#world.scheduler.reschedule(event)
+    this.#partner?.resume()
   }
 
   #newIncarnation() {
@@ -201,6 +210,7 @@ export class SimProcess {
     this.#lastPause = undefined
     this.#held = []
     incarnation.end()
+    this.#partner?.resume()
   }
 }
 
