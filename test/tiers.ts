@@ -91,6 +91,8 @@ export const LONG_FILES: readonly string[] = [
   'test/e2e/kafka/access.e2e.test.ts',
   // It throttles a cluster for two minutes.
   'test/e2e/kafka/quota.e2e.test.ts',
+  // It saturates two cores for half a minute.
+  'test/e2e/cluster/saturated.e2e.test.ts',
   // It restarts a replica many times.
   'test/e2e/store/damage.e2e.test.ts',
   // Tests of benchmarks and other development tools.

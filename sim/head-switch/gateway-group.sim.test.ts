@@ -372,6 +372,30 @@ for (const fault of ['cut off', 'paused'])
     assert.deepEqual([(await stored()).record?.term, harness.counts.forcedTakeovers], [2, 1])
   })
 
+test('stalled workers delay no head switch, and resume at the current head', async () => {
+  const { harness, second, pass, done, isAtTip } = await setup()
+  for (const { thread } of second.workers) thread.stall(10 * LEASE_MS)
+  for (let i = 0; i < 5; i++) {
+    harness.produceBlock()
+    await pass(LEASE_MS / 3)
+    assert.ok(harness.gateways.every(isAtTip))
+  }
+  assert.deepEqual(await done(harness.request(second)), harness.lastServed)
+})
+
+test('the workers of a stalled main thread stop serving when its lease expires, and are then not ready', async () => {
+  const { second, run, pass } = await setup()
+  second.main?.stall(8 * LEASE_MS)
+  assert.ok(boundHead(second))
+  await pass(LEASE_MS)
+  assert.equal(boundHead(second), undefined)
+
+  await run(4)
+  assert.ok(second.workers.every(({ head }) => !head.isReady()))
+  await run(6)
+  assert.ok(isReady(second))
+})
+
 test('a wall clock jump invalidates the read lease', async () => {
   const { second } = await setup()
   const bind = () => boundHead(second)

@@ -34,8 +34,8 @@ const WAKE_UPS_MAX: Readonly<Record<string, number>> = {
   'replica/sync/follow/feed-health.ts': 2,
 }
 const MEASURE_MS = 4_000
-/** Allows for the network's delay, which also extends the timeout. */
-const EVICTION_MS_MAX = STATUS_TIMEOUT_MS.min + 20
+/** Allows for a link's round trip, which extends the timeout. A ping queues at a replica behind those of all threads. */
+const EVICTION_MS_MAX = STATUS_TIMEOUT_MS.min + 40
 
 async function startIdleCluster(replicas?: number) {
   const world = createWorld(1, 'full')
