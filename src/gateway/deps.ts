@@ -23,7 +23,6 @@ import type { HeadDeps } from './head/chosen-head.ts'
 import type { MainPort } from './head/worker-messages.ts'
 import type { Monitoring } from './metrics.ts'
 import type { GatewayOptions } from './options.ts'
-import type { Identity } from './routing/links.ts'
 import type { ResumeDeps } from './routing/resumed-stream.ts'
 import type { SharedChoice } from './shared-choice.ts'
 import type { Totals } from './status/totals.ts'
@@ -63,7 +62,6 @@ export interface GatewayMainDeps extends ThreadDeps {
   readonly durableHead?: HeadDeps['durableHead']
   /** The table in which connections record the state of their peers. */
   readonly peers?: PeerTable
-  readonly chain?: SharedChoice<Identity> | undefined
 }
 
 /** What a gateway's worker needs, besides its connection to the main thread. */
@@ -114,16 +112,12 @@ export interface GroupConfig {
   readonly control: GroupStore
   /** The file that keeps the state of the coordinator's election across restarts. */
   readonly hardState?: GatewayGroupDeps['hardState']
-  /** Replaces the cluster's secret on the connections within the group. */
-  readonly secret?: string
 }
 
-/** What connects a worker to the other processes of its gateway (`--processes`). */
+/** What connects a worker to the other workers of its gateway. */
 export interface WorkerDeps {
-  /** True for the one worker that rebroadcasts transactions, and counts the events that all workers see. */
+  /** True for the one worker that rebroadcasts transactions, and runs the self-check. */
   readonly isFirst: boolean
-  /** The cluster, chain and feed of the first member that connected to any worker. */
-  readonly chain?: SharedChoice<Identity>
   /** The address of the master that serves reads of `pending`. */
   readonly pendingMaster?: SharedChoice<string>
   /** Exchanges filter calls with the other workers. */

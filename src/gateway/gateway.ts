@@ -39,11 +39,11 @@ import { startTransactions } from './transactions/transactions.ts'
 
 export interface Gateway extends Handlers {
   readonly metrics: GatewayMetrics
-  /** Returns the gateway's status, with the totals of all its processes. */
+  /** Returns the gateway's status, with the totals of all its workers. */
   status(): GatewayStatus
-  /** Like `status`, but first asks the other processes for their totals. */
+  /** Like `status`, but first asks the other workers for their totals. */
   readonly freshStatus: () => Promise<GatewayStatus>
-  /** Returns the status of this process alone. */
+  /** Returns the status of this worker alone. */
   ownStatus(): GatewayStatus
   /** Reads the scheduled forks and the timestamp of a block, without counting that as a caller's request. */
   describeChain(blockHash: string | undefined, signal: AbortSignal): Promise<ChainFacts>
@@ -63,7 +63,7 @@ export function startGateway(
   deps: GatewayMainDeps & GatewayDeps,
   scope: Scope,
 ): Gateway & Pick<GatewayMain, 'joined'> {
-  const main = startGatewayMain(options, { ...deps, chain: deps.worker?.chain }, scope)
+  const main = startGatewayMain(options, deps, scope)
   return {
     ...startGatewayWorker(options, { ...deps, main: connectWorker(main) }, scope),
     joined: main.joined,
@@ -176,7 +176,7 @@ export function startGatewayWorker(
     times.headMoved(decided.head)
     subscriptions.headMoved(decided)
     filters.headMoved(decided)
-    // If the gateway has several processes, only the first one rebroadcasts transactions.
+    // Only the first worker rebroadcasts transactions.
     if (worker?.isFirst !== false) transactions.headMoved()
   })
 

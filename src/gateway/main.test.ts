@@ -15,7 +15,7 @@ import { startGatewayWorker } from './gateway.ts'
 import { connectWorker, startGatewayMain } from './main.ts'
 import { GATEWAY_DEFAULTS } from './testing/defaults.ts'
 import { GROUP_SETTINGS, LIMITS, requestOf, rpc } from './testing/harness.ts'
-import { createMemoryStore } from './group/memory-store.ts'
+import { createMemoryStore } from './testing/memory-store.ts'
 import { headAt, SECRET, startStubReplica } from './testing/stub-replica.ts'
 
 const SETTINGS = { ...GATEWAY_DEFAULTS, ...LIMITS, id: 'g', secret: SECRET }

@@ -77,7 +77,7 @@ export function startGatewayMain(options: GatewaySettings, deps: GatewayMainDeps
   const group: GatewayGroup | undefined =
     sharing &&
     new GatewayGroup(
-      { ...sharing.settings, id, secret: sharing.secret ?? secret },
+      { ...sharing.settings, id, secret },
       {
         ...headDeps,
         transport,

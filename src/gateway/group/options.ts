@@ -1,7 +1,4 @@
-/**
- * Options of a gateway group, whose gateways share one served head. They take effect only with `--control` or
- * `--processes`.
- */
+/** Options of a gateway group, whose gateways share one served head. They take effect only with `--control`. */
 import type { OptionTable, OptionValues } from '#base/lib/options.ts'
 import type { ListenAt } from '#cluster/net/listen.ts'
 

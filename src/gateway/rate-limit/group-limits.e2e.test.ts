@@ -7,8 +7,9 @@ import { Accounts, hashApiKey } from '#gateway/auth/accounts.ts'
 import { AdmittedRequest } from '#gateway/auth/caller.ts'
 import { Guard } from '#gateway/auth/guard.ts'
 import { LimitAuthority, SharedLimits } from '#gateway/auth/shared-limits.ts'
-import { startGateway } from '#gateway/gateway.ts'
-import { createMemoryStore } from '#gateway/group/memory-store.ts'
+import { startGatewayWorker } from '#gateway/gateway.ts'
+import { connectWorker, startGatewayMain } from '#gateway/main.ts'
+import { createMemoryStore } from '#gateway/testing/memory-store.ts'
 import { GROUP_SETTINGS, LIMITS, requestOf, rpc } from '#gateway/testing/harness.ts'
 import { headAt, SECRET, startStubReplica } from '#gateway/testing/stub-replica.ts'
 import { silent } from '#base/io/logger.ts'
@@ -61,12 +62,10 @@ test('a caller within the rate is never rejected, through partitions, delays and
     const terms = drawTerms(random)
     await using group = await openGroup(terms, random)
     // Workers report an eighth of the burst late.
-    const burst = group.gateways.some(({ processes }) => processes.length > 1)
-      ? terms.burst * 0.85
-      : terms.burst
+    const burst = group.gateways.some(({ workers }) => workers.length > 1) ? terms.burst * 0.85 : terms.burst
     let tokens = burst
     for (let round = 0; round < 10; round++) {
-      const address = random.pick(random.pick(group.gateways).processes).address
+      const address = random.pick(group.gateways).address
       const fault = random.pick(['stall', 'cut', 'delay', 'restart', 'heal', 'heal'] as const)
       if (fault === 'restart') await group.restart(random.pick(group.gateways))
       else if (fault === 'delay') group.transport.delay(address, random.pick([0, 150, 400]))
@@ -259,13 +258,13 @@ async function openNetwork(terms: KeyPolicy, random: Prng) {
   return { clock, transport, random, store: createMemoryStore(), keys: keysOf(terms), admitted: { units: 0 } }
 }
 
-/** @param sizes the number of processes of each gateway */
+/** @param sizes the number of workers of each gateway */
 async function openGroup(terms: KeyPolicy, random: Prng, sizes?: readonly number[]) {
   const network = await openNetwork(terms, random)
   const { clock, transport, admitted } = network
   const gateways: Gateway[] = []
   const add = (size: number) => gateways.push(openGateway(`g${gateways.length}`, size, network))
-  const addresses = () => gateways.flatMap(({ processes }) => processes.map(({ address }) => address))
+  const addresses = () => gateways.map(({ address }) => address)
   for (const size of sizes ?? Array.from({ length: random.between(2, 4) }, () => random.pick([1, 1, 2])))
     add(size)
   if (sizes === undefined) for (const address of addresses()) transport.delay(address, random.between(0, 25))
@@ -289,7 +288,7 @@ async function openGroup(terms: KeyPolicy, random: Prng, sizes?: readonly number
     coordinator: () => gateways.find(({ isCoordinator }) => isCoordinator()) ?? assert.fail('no coordinator'),
     async restart(gateway: Gateway): Promise<void> {
       await stop([gateway])
-      gateways[gateways.indexOf(gateway)] = openGateway(gateway.id, gateway.processes.length, network)
+      gateways[gateways.indexOf(gateway)] = openGateway(gateway.id, gateway.workers.length, network)
     },
     /** Sends the units of each step as single calls and batches, over HTTP and WebSockets. */
     async load(ms: number, shape: (typeof SHAPES)[number], unitsOfStep: () => number): Promise<Step[]> {
@@ -310,7 +309,7 @@ async function openGroup(terms: KeyPolicy, random: Prng, sizes?: readonly number
   }
 }
 
-/** Starts the processes of a gateway. Their guards count what they admit, and pass nothing on. */
+/** Starts the workers of a gateway. Their guards count what they admit, and pass nothing on. */
 function openGateway(id: string, size: number, network: Network) {
   const { clock, transport, random, admitted } = network
   const scope = openScope(id)
@@ -320,24 +319,25 @@ function openGateway(id: string, size: number, network: Network) {
   const authority = new LimitAuthority(size, { accounts: tables[size] as Accounts, clock })
   const count = (body: Uint8Array): void =>
     void (admitted.units += body.filter((byte) => byte === 0x7b).length)
-  const processes = tables.slice(0, size).map((accounts, index) => {
-    const address = `${id}-${index}:1`
-    // Each process has a clock of its own origin.
-    const offsetMs = random.between(-1e6, 1e6)
-    const ownClock = { ...clock, nowMs: () => clock.nowMs() + 1e6 + offsetMs }
-    const gateway = startGateway(
-      { ...GATEWAY_DEFAULTS, id: `${id}.${index}`, secret: SECRET, ...LIMITS },
-      {
-        clock: ownClock,
-        transport,
-        directory: createDirectory({ replica: ['r:1'], master: [] }),
-        random: createPrng(random.unit()),
-        log: silent,
-        meter: createMeterRegistry(),
-        sharing: { settings: { ...GROUP_SETTINGS, listen: address }, control: network.store },
-      },
-      scope,
-    )
+
+  // Each gateway has a clock of its own origin.
+  const address = `${id}:1`
+  const offsetMs = random.between(-1e6, 1e6)
+  const ownClock = { ...clock, nowMs: () => clock.nowMs() + 1e6 + offsetMs }
+  const settings = { ...GATEWAY_DEFAULTS, id, secret: SECRET, ...LIMITS }
+  const deps = {
+    clock: ownClock,
+    transport,
+    directory: createDirectory({ replica: ['r:1'], master: [] }),
+    random: createPrng(random.unit()),
+    log: silent,
+    meter: createMeterRegistry(),
+  }
+  const sharing = { settings: { ...GROUP_SETTINGS, listen: address }, control: network.store }
+  const main = startGatewayMain(settings, { ...deps, sharing }, scope)
+
+  const workers = tables.slice(0, size).map((accounts, index) => {
+    const gateway = startGatewayWorker(settings, { ...deps, main: connectWorker(main) }, scope)
     const groupLimits = new GroupLimits(id, ownClock)
     gateway.shareLimits(groupLimits)
     const sharedLimits = new SharedLimits({
@@ -345,7 +345,7 @@ function openGateway(id: string, size: number, network: Network) {
       claim: async (claim) => authority.claim(index, claim),
       report: (spending) => authority.report(index, spending),
     })
-    scope.spawn('report to the primary', async (signal) => {
+    scope.spawn('report to the main thread', async (signal) => {
       for (; ; await clock.sleep(250, signal))
         for (const spending of sharedLimits.takeSpending()) authority.report(index, spending)
     })
@@ -361,29 +361,30 @@ function openGateway(id: string, size: number, network: Network) {
         metrics: gateway.metrics,
       },
     )
-    return { address, gateway, ...callersOf(guard, { gateway, accounts, count }) }
+    return { gateway, ...callersOf(guard, { gateway, accounts, count }) }
   })
   let turn = 0
-  const next = () => processes[turn++ % size] as (typeof processes)[number]
+  const next = () => workers[turn++ % size] as (typeof workers)[number]
   return {
     id,
+    address,
     scope,
-    processes,
+    workers,
     setKeys,
-    isCoordinator: () => processes.some(({ gateway }) => gateway.status().group?.isCoordinator),
+    isCoordinator: () => workers.some(({ gateway }) => gateway.status().group?.isCoordinator),
     connect: () => next().connect(),
     async post(calls: number, more: Partial<HttpRequest>): Promise<number> {
       return (await next().post(calls, more)).status
     },
     send(calls: number): void {
-      if (random.chance(0.5)) random.pick(processes).message(calls)
-      else void random.pick(processes).post(calls, { target: `/${KEY}` })
+      if (random.chance(0.5)) random.pick(workers).message(calls)
+      else void random.pick(workers).post(calls, { target: `/${KEY}` })
     },
   }
 }
 
 interface CallerDeps {
-  readonly gateway: ReturnType<typeof startGateway>
+  readonly gateway: ReturnType<typeof startGatewayWorker>
   readonly accounts: Accounts
   readonly count: (body: Uint8Array) => void
 }

@@ -151,11 +151,11 @@ test('the Links of all workers accept the same chain, whichever member each reac
   const { clock, transport, scope, open } = rig([])
   for (const chainId of [1, 2])
     await startStubReplica({ address: `r${chainId}:1`, at: headAt(5), chainId }, { transport, clock })
-  let chosen: Identity | undefined
-  const chain = { get: () => chosen, propose: (one: Identity) => void clock.after(5, () => (chosen ??= one)) }
+  const main = open({ directory: createDirectory({ replica: ['r1:1'], master: [] }) })
+  const identity = clock.sleep(50).then(() => main.identity() as Identity)
   const addresses = ['r1:1', 'r2:1']
   const workers = [addresses, addresses.toReversed()].map((replica) =>
-    open({ chain, directory: createDirectory({ replica, master: [] }) }),
+    open({ identity, directory: createDirectory({ replica, master: [] }) }),
   )
   await clock.advance(200)
   for (const links of workers)

@@ -25,7 +25,6 @@ import type { Logger } from '#base/io/logger.ts'
 import type { Scope } from '#base/lib/scope.ts'
 import type { Member } from '#cluster/link/codec/hello.ts'
 import { threadAddress } from '#base/io/net/transport.ts'
-import type { SharedChoice } from '#gateway/shared-choice.ts'
 
 /** How long a draining member may take to finish its requests. Longer than a replica's own drain. */
 const DRAIN_TIMEOUT_MS = 30_000
@@ -72,10 +71,6 @@ export interface LinksDeps extends DialDeps {
   /** Buffer pool for collecting responses. */
   readonly chunks: BufferPool
   readonly memory?: MemoryGuard | undefined
-  /**
-   * Set in a worker process: the identity of the first member that connected to any worker of this gateway.
-   */
-  readonly chain?: SharedChoice<Identity> | undefined
   /** Set in a worker: the identity that its main thread chooses. No stream connects before that. */
   readonly identity?: Promise<Identity>
 }
@@ -338,7 +333,7 @@ export class Links {
    * @throws Fault gateway/foreign-member if the member does not match the others
    */
   #accept(link: Link, { role, left }: Stream): void {
-    const ours = this.#identity ?? this.#chosen ?? this.#firstMember(link.member)
+    const ours = this.#identity ?? this.#chosen ?? link.member
     const reason =
       foreign(link.member, ours, role) ?? (this.#isOneFeed ? otherFeed(link.member, ours) : undefined)
     if (reason !== undefined)
@@ -361,23 +356,6 @@ export class Links {
 
     // A member's first stream reports how many streams there are.
     if (link.address === link.group) this.#keepStreams(role, link.group, link.member.streams)
-  }
-
-  /**
-   * Returns the identity that all members must share, when the first member connects. In a gateway with
-   * several worker processes, their parent process (the *primary*) chooses it among their proposals.
-   *
-   * @throws Fault net/unreachable until the primary has chosen, so that the stream reconnects
-   */
-  #firstMember(member: Identity): Identity {
-    const { chain } = this.#deps
-    if (chain === undefined) return member
-
-    const chosen = chain.get()
-    if (chosen !== undefined) return chosen
-
-    chain.propose(member)
-    throw new Fault('net/unreachable', "the gateway's primary has not chosen a chain yet")
   }
 }
 

@@ -87,19 +87,18 @@ export async function openGroupConfig(
  * Opens the files in which a gateway keeps its served head across restarts. A standalone gateway gets a new
  * id at each start, so its directory is named after its HTTP address instead.
  *
- * @param worker the index of the worker process, or 0 without `--processes`
  * @returns undefined if the directory cannot be written, or for a standalone gateway with `--port 0`
  */
 export async function openDurableHead(
   values: Partial<ControlSettings> &
     Readonly<Record<'id' | 'group' | 'host', string>> & { readonly port: number },
-  worker: number,
   runtime: Runtime,
 ): Promise<DurableHead | undefined> {
   const { control, group, id, host, port } = values
   if (control === undefined && port === 0) return undefined
 
-  const name = control === undefined ? `${host}-${port}-${worker}` : `${group}-${id}`
+  // The suffix is part of the stored layout.
+  const name = control === undefined ? `${host}-${port}-0` : `${group}-${id}`
   const directory = await directoryOf(name, values)
   try {
     return await DurableHead.open({ ...runtime, disk: createDisk(directory) })

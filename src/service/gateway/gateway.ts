@@ -151,7 +151,7 @@ async function startHead(
 ): Promise<GatewayMain> {
   const { transport, peers, clock, random, log, meter, secret, scope } = runtime
   const sharing = await openGroupConfig(values, port, runtime)
-  const durableHead = await openDurableHead(values, 0, runtime)
+  const durableHead = await openDurableHead(values, runtime)
 
   // Register the head's scope before the workers exist, so that it lasts while they finish their requests.
   const headScope = openScope('head')

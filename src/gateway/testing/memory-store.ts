@@ -1,11 +1,6 @@
-/**
- * An in-memory substitute for the control store. The worker processes of one gateway (`--processes`) form a
- * gateway group, and use this store if the gateway has no other. It lives in the primary process that
- * supervises them, which is enough because no worker outlives that process. It is linearizable because each
- * call takes effect in one step.
- */
+/** A control store in memory. It is linearizable, because each call takes effect in one step. */
 import { byKey, type Item } from '#cluster/control/control.ts'
-import type { GroupStore } from './store.ts'
+import type { GroupStore } from '#gateway/group/store.ts'
 
 /** Creates an empty store. It ignores the leases that let a key expire, which only `drover switch` uses. */
 export function createMemoryStore(): GroupStore {
