@@ -10,7 +10,7 @@ import type { Callers } from './callers.ts'
 import { HASHER, WALKER, wordOf } from './chain.ts'
 import { startMetricsServer } from './kubernetes-node.ts'
 import { sh } from './namespaces.ts'
-import { healthy, metricOf, metricsOf, podsOf, settle, upgrade } from './release.ts'
+import { healthy, metricOf, metricsOf, moveGateways, podsOf, settle, upgrade } from './release.ts'
 import { until } from './steps.ts'
 
 const POLL_MS = 5_000
@@ -72,6 +72,7 @@ export async function cheapReads({ callers }: { readonly callers: Callers }): Pr
     'maxReplicas=3',
     'behavior.scaleDown.stabilizationWindowSeconds=30',
   ]
+  await moveGateways(2)
   await upgrade(scaling.map((change) => `gateway.autoscaling.${change}`).join())
   const { upMs, downMs } = await startAutoscaler('gateway')
 

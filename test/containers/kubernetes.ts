@@ -21,6 +21,7 @@ import {
   healthy,
   metricOf,
   metricsOf,
+  moveGateways,
   podsOf,
   printed,
   settle,
@@ -104,6 +105,11 @@ export const STEPS: Readonly<Record<string, (trial: Trial) => Promise<void>>> = 
     assert.equal(await versions(), before)
   },
 
+  async move() {
+    await moveGateways(2)
+    await moveGateways(0)
+  },
+
   // These come last, because once metrics-server runs, the autoscaler would undo `scaleOnDemand`.
   cold: coldCalls,
   warm: warmCalls,
@@ -153,7 +159,6 @@ async function install({ key }: Chain): Promise<void> {
   values.onDemand.autoscaling.targetCPUUtilizationPercentage = 300
   values.gateway.autoscaling = { targetCPUUtilizationPercentage: 240 }
   values.onDemand.autoscaling.maxReplicas = 8
-  values.gateway.count = 2
   writeFileSync('values.yaml', renderYaml(values))
   writeFileSync('policy.yaml', policy)
   symlinkSync(join(ROOT, 'deploy'), 'deploy')
@@ -161,7 +166,7 @@ async function install({ key }: Chain): Promise<void> {
   await sh(printed('helm install'))
   await settle()
   await healthy()
-  for (const pod of ['drover-gateway-1', 'drover-replica-1 -c replica', ...(await podsOf('on-demand'))])
+  for (const pod of ['drover-replica-1 -c replica', ...(await podsOf('on-demand'))])
     await sh(`kubectl exec ${pod} -- drover doctor`)
 }
 
@@ -180,7 +185,7 @@ async function assertReplacesEveryPod(change: () => Promise<unknown>): Promise<v
 /** Runs `drover doctor` in a pod, so that it greets the other members with this secret. @throws if they refuse it */
 async function doctorWith(secret: string): Promise<void> {
   const script = `umask 077; echo ${secret} >/tmp/secret; DROVER_SECRET_FILE=/tmp/secret drover doctor`
-  await sh(`kubectl exec drover-gateway-0 -- sh -c '${script}'`)
+  await sh(`kubectl exec drover-replica-0 -c replica -- sh -c '${script}'`)
 }
 
 /** Sets the number of on-demand replicas as an autoscaler would, and waits until each of them serves calls. */

@@ -5,7 +5,7 @@ import { sh } from './namespaces.ts'
 import { commandOf, until } from './steps.ts'
 
 export const GUIDE = new DocsPage('production/containers.md', 'Helm')
-export const WORKLOADS = 'statefulset/drover-{master,replica,gateway,retain} deployment/drover-on-demand'
+export const WORKLOADS = '$(kubectl get statefulset,deployment -l app.kubernetes.io/instance=drover -o name)'
 
 /** The first line of the status while nothing has failed. */
 let headline = /^Healthy/
@@ -33,6 +33,13 @@ export function printed(words: string): string {
 export async function upgrade(changes: string): Promise<void> {
   await sh(`${commandOf(GUIDE, 'apply a change')} --reset-then-reuse-values --set ${changes}`)
   await settle()
+}
+
+/** Moves the gateways to this many dedicated pods, or with 0 to the replicas, in the guide's two upgrades. */
+export async function moveGateways(count: number): Promise<void> {
+  await upgrade('gateway.inReplicas=true,gateway.count=2')
+  await upgrade(`gateway.inReplicas=false,gateway.count=${count}`)
+  await healthy()
 }
 
 /** Waits until each workload has only ready pods of its newest revision. */

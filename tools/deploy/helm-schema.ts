@@ -49,7 +49,13 @@ export function renderValuesSchema(): string {
     master: mapping({ ...POD, count: integer(1), persistence: VOLUME }, 'count'),
     replica: mapping({ ...POD, ...scaling(1, 2), persistence: VOLUME, basePersistence: VOLUME }),
     onDemand: mapping({ ...POD, ...scaling(0, 1) }),
-    gateway: mapping({ ...POD, ...scaling(1, 2), persistence: VOLUME }),
+    gateway: mapping({
+      ...POD,
+      ...scaling(0, 2),
+      count: { type: ['integer', 'null', 'string'], minimum: 0, pattern: '^auto$' },
+      inReplicas: SWITCH,
+      persistence: VOLUME,
+    }),
     snapshots: mapping({ ...POD, dedicated: SWITCH }, 'dedicated'),
     service: mapping(
       {

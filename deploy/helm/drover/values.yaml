@@ -61,7 +61,7 @@ master:
     limits: { memory: 2Gi }
   persistence: { size: 10Gi, storageClass: "" }
 
-# The complete replicas.
+# The complete replicas. Unless there are dedicated gateways, each one's process is also a gateway.
 replica:
   # Set this to null if an autoscaler of your own, such as KEDA, owns the number. An upgrade then leaves it alone.
   count: 2
@@ -105,9 +105,13 @@ onDemand:
   resources:
     requests: { cpu: "2", memory: 2Gi, ephemeral-storage: 8Gi }
 
+# Dedicated gateways, which cost a network hop for each read. A gateway beside a replica takes only extraVolumes and
+# extraVolumeMounts from here.
 gateway:
-  # As for `replica`, null leaves the number to an autoscaler of your own.
-  count: 3
+  # `auto` is 0, or 3 if the release has dedicated gateways already. As for `replica`, null leaves the number to an autoscaler of your own.
+  count: auto
+  # Runs gateways in the replicas' pods even though there are dedicated ones. Set it for one upgrade before you remove or add those.
+  inReplicas: false
   autoscaling:
     enabled: false
     minReplicas: 3
@@ -117,7 +121,7 @@ gateway:
     behavior:
       scaleUp: { stabilizationWindowSeconds: 30, policies: [{ type: Percent, value: 100, periodSeconds: 60 }] }
       scaleDown: { stabilizationWindowSeconds: 600, policies: [{ type: Pods, value: 1, periodSeconds: 120 }] }
-  # Request one core for each of config.gateway.processes.
+  # Request one core for each of config.gateway.rpcThreads.
   resources:
     requests: { cpu: "1", memory: 512Mi }
     limits: { memory: 1Gi }

@@ -198,3 +198,22 @@ test('/ready stays 200 while the node stands in for a missing feed, as the table
     ['gateway/no-lease', 'gateway/voters-gone'],
   )
 })
+
+test('/ready?replica=full fails while another replica is complete, but not the one in this process', async () => {
+  const respond = () => ({ result: '0x1' })
+  await using stage = await cluster({ replicas: [{ respond }, { respond }], hasLocal: true })
+  const [own, other] = stage.replicas
+  const ready = async () => {
+    await stage.clock.advance(600)
+    return [await stage.ready('?replica=full'), await stage.ready()]
+  }
+  assert.deepEqual(await ready(), [200, 200])
+
+  await own?.port.close()
+  assert.deepEqual(await ready(), [503, 200])
+
+  // The gateway still serves through the node.
+  await other?.port.close()
+  assert.deepEqual(await ready(), [200, 200])
+  assert.equal(await stage.ready('?replica=yes'), 400)
+})

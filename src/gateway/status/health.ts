@@ -12,6 +12,7 @@ import type { Head } from '#gateway/head/head.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { GatewayConditions } from '#gateway/metrics.ts'
 import type { LinksView } from '#gateway/routing/links.ts'
+import { hasFullState } from '#gateway/routing/members.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { waitForTick } from '#base/io/ticks.ts'
 import type { ConditionCode } from '#base/telemetry/condition-table.ts'
@@ -115,8 +116,11 @@ export class Health {
     if (Number.isFinite(maxLag?.lagSeconds))
       await Promise.race([this.#readTimestamp(), this.#deps.clock.sleep(TIMESTAMP_WAIT_MS)])
 
+    const replica = /[?&]replica=([^&]*)/.exec(target)?.[1]
+    if (replica !== undefined && replica !== 'full') return text(400, 'replica must be full')
+
     const reason = this.#whyDraining() ?? this.#whyUnableToServe() ?? this.#whyTooOld(maxLag)
-    return readyResponse(reason, this.#deps.condition())
+    return readyResponse(reason ?? (replica && this.#whyReplicaLags()), this.#deps.condition())
   }
 
   /** Returns how reads at the head are served, and why `/ready` fails if it does. */
@@ -211,6 +215,18 @@ export class Health {
     return blocks > STAND_IN_LAG_BLOCKS_MAX
       ? `${noReplica}, and the nodes are ${blocks} blocks ahead, so they will not keep its state`
       : undefined
+  }
+
+  /**
+   * Returns a reason if another replica is ready with the full state, but the one in this process is not. A
+   * rollout must then wait. Without such a replica, failing would only leave callers without any gateway.
+   */
+  #whyReplicaLags(): string | undefined {
+    const complete = this.#responsive('replica').filter(
+      (link) => link.lastStatus()?.status.phase === 'ready' && hasFullState(link),
+    )
+    if (complete.length === 0 || complete.some(({ isLocal }) => isLocal)) return undefined
+    return 'the replica in this process is not ready with the full state, but another is'
   }
 
   /** Returns how the served head exceeds a maximum lag, or undefined if it does not. */

@@ -33,6 +33,7 @@ const DEFAULTS = parseYaml(readFileSync(join(CHART, 'values.yaml'), 'utf8'))
 const ROLE = 'app.kubernetes.io/component'
 const CONFIG = 'drover/config'
 const ALL = 'gateway master on-demand replica retain'
+const GATEWAYS = 3
 const FIXED = /would interrupt the service/
 const VOLUME = /--cascade=orphan/
 
@@ -68,7 +69,8 @@ const CHANGES: Readonly<Record<string, RegExp | string>> = {
   'config.snapshots.retentionTime=2d': 'retain',
   'master.count=0': /minimum/,
   'replica.count=0': /minimum/,
-  'gateway.count=0': /minimum/,
+  'gateway.count=0': FIXED,
+  'gateway.inReplicas=true': 'replica',
   'master.count=3,replica.count=3,gateway.count=2,onDemand.count=2': '',
   'master.resources.requests.cpu=2,onDemand.resources.requests.cpu=1': 'master on-demand',
   'replica.resources.requests.cpu=1,gateway.resources.requests.cpu=2': 'gateway replica',
@@ -114,13 +116,15 @@ test('the Helm chart', needs('kubernetes', 'etcd'), async (t) => {
     writeFileSync(path, JSON.stringify(values))
     return ['-f', path]
   }
-  const required = valuesFile({
+  const minimal = valuesFile({
     config: {
       feed: { kafka: ['k1:9092', 'k2:9092'] },
       control: { etcd: ['http://e1:2379', 'http://e2:2379'] },
       snapshots: { url: 's3://bucket' },
     },
   })
+  // Most cases have dedicated gateways, so that each role has pods of its own.
+  const required = [...minimal, ...valuesFile({ gateway: { count: GATEWAYS } })]
   const render = (...more: readonly string[]) => helm('template', 'drover', CHART, ...more)
   // No kubelet would run the hook.
   const upgrade = (change: string, ...more: readonly string[]) =>
@@ -136,7 +140,11 @@ test('the Helm chart', needs('kubernetes', 'etcd'), async (t) => {
     await assert.rejects(render(), /set config\.feed\.kafka/)
     await assert.rejects(render('--set', 'config.feed.kafka={k:9092}'), /set config\.control\.etcd/)
     await render('--set', 'config.feed.kafka={k:9092},gateway.count=1')
-    for (const several of ['gateway.count=null', 'gateway.count=1,gateway.autoscaling.enabled=true'])
+    for (const several of [
+      'gateway.count=null',
+      'gateway.count=1,gateway.inReplicas=true',
+      'gateway.count=1,gateway.autoscaling.enabled=true',
+    ])
       await assert.rejects(
         render('--set', `config.feed.kafka={k:9092},${several}`),
         /set config\.control\.etcd/,
@@ -170,9 +178,11 @@ test('the Helm chart', needs('kubernetes', 'etcd'), async (t) => {
     await assert.rejects(renderScaled('gateway', twoCores), /one core at most/)
     await renderScaled('gateway', `${twoCores},config.gateway.processes=2`)
     await assert.rejects(renderScaled('gateway', 'gateway.autoscaling.minReplicas=1'), /minimum/)
-    const sized = (pods: number) => `config.gateway.processes=2,gateway.autoscaling.maxReplicas=${pods}`
-    await renderScaled('gateway', sized(GATEWAYS_MAX / 2))
-    await assert.rejects(renderScaled('gateway', sized(GATEWAYS_MAX / 2 + 1)), /a gateway group has at most/)
+    for (const role of ['gateway', 'replica']) {
+      const sized = (pods: number) => `gateway.count=0,${role}.autoscaling.maxReplicas=${pods}`
+      await renderScaled(role, sized(GATEWAYS_MAX))
+      await assert.rejects(renderScaled(role, sized(GATEWAYS_MAX + 1)), /a gateway group has at most/)
+    }
   })
 
   await t.test('refuses an unknown key and a wrong type at every level', async () => {
@@ -261,6 +271,36 @@ test('the Helm chart', needs('kubernetes', 'etcd'), async (t) => {
     assert.deepEqual(spec.ingress[1], { from: peers, ports: [{ port: 'rpc', protocol: 'TCP' }] })
   })
 
+  await t.test('runs the gateways with the replicas, unless the release has dedicated ones', async () => {
+    const apply = (change: string) =>
+      helm('upgrade', '--install', '--no-hooks', 'one', CHART, ...minimal, `--set=${change}`)
+    const layout = async () => {
+      const { items } = await get('statefulset', '-l', 'app.kubernetes.io/instance=one')
+      const templates: Pod[] = items.map((one: { spec: { template: Pod } }) => one.spec.template)
+      const serving = templates.filter(({ spec }) => spec.containers[0]?.args[0] === 'gateway')
+      const { spec } = await get('service', 'one-drover')
+      return [serving.map(({ metadata }) => metadata.labels[ROLE]).join(' '), spec.selector[ROLE]]
+    }
+
+    await apply('gateway.extraVolumes[0].name=keys,gateway.extraVolumes[0].secret.secretName=keys')
+    assert.deepEqual(await layout(), ['replica', 'replica'])
+    const { template } = (await get('statefulset', 'one-drover-replica')).spec
+    assert.ok(template.spec.volumes.some(({ name }: { name: string }) => name === 'keys'))
+    assert.deepEqual(parseYaml(template.metadata.annotations[CONFIG]).control.etcd.length, 2)
+
+    await assert.rejects(apply('gateway.count=3'), FIXED)
+    await apply('gateway.count=3,gateway.inReplicas=true')
+    assert.deepEqual(await layout(), ['gateway replica', undefined])
+    await apply('gateway.count=auto')
+    assert.deepEqual(await layout(), ['gateway', 'gateway'])
+
+    await assert.rejects(apply('gateway.count=0'), FIXED)
+    await apply('gateway.inReplicas=true')
+    await apply('gateway.count=0')
+    assert.deepEqual(await layout(), ['replica', 'replica'])
+    await helm('uninstall', 'one')
+  })
+
   await upgrade('allowDowntime=false')
   await podsOf('drover', 2 + 2 + 3 + 1)
 
@@ -302,7 +342,7 @@ test('the Helm chart', needs('kubernetes', 'etcd'), async (t) => {
       return kubectl('patch', 'pod', pod, '--subresource=status', '--patch', status)
     }
     for (const role of ['master', 'replica', 'gateway']) {
-      const count = DEFAULTS[role].count
+      const count = role === 'gateway' ? GATEWAYS : DEFAULTS[role].count
       const rollout = `${role}.podAnnotations.a=b`
       const removal = `${role}.count=${count - 1}`
       await setReady(`drover-${role}-${count - 1}`)

@@ -63,14 +63,17 @@ the `key` of a role in the values, and its values.
 {{- end }}
 
 {{- if eq .key "gateway" }}
-  {{- /* This is 0 if it comes from a variable. */}}
-  {{- $processes := dig "gateway" "processes" 1 .root.Values.config | int }}
-  {{- if and $processes (ge $threshold (mul $processes 1000)) }}
-    {{- fail (printf "%s, but a gateway process uses one core at most: lower gateway.resources.requests.cpu, or raise config.gateway.processes" $aim) }}
+  {{- /* Either is 0 if it comes from a variable. */}}
+  {{- $config := .root.Values.config.gateway | default dict }}
+  {{- $processes := dig "processes" 1 $config | int }}
+  {{- $threads := dig "rpcThreads" 1 $config | int }}
+  {{- if and $processes $threads (ge $threshold (mul (max $processes $threads) 1000)) }}
+    {{- fail (printf "%s, but an RPC thread uses one core at most: lower gateway.resources.requests.cpu, or raise config.gateway.rpcThreads" $aim) }}
   {{- end }}
-  {{- if gt (mul (max $processes 1) $scaling.maxReplicas) 128 }}
-    {{- fail "a gateway group has at most 128 processes: lower gateway.autoscaling.maxReplicas or config.gateway.processes" }}
-  {{- end }}
+{{- end }}
+{{- $hasGateways := or (eq .key "gateway") (include "drover.isCombined" (dict "root" .root "role" .key)) }}
+{{- if and $hasGateways (gt (int $scaling.maxReplicas) 128) }}
+  {{- fail (printf "a gateway group has at most 128 members: lower %s.autoscaling.maxReplicas" .key) }}
 {{- end }}
 {{- end }}
 

@@ -37,6 +37,27 @@ gateway: { internal: 8610, metrics: 8611 }
 {{- dig "gateway" "port" 8545 .Values.config | int -}}
 {{- end }}
 
+{{/*
+Says where the gateways run: in `dedicated` pods, which then have these `values`, and `inReplicas`. Takes the root context.
+
+`auto` leaves a release the dedicated gateways that it has, because removing them takes two upgrades.
+*/}}
+{{- define "drover.gateways" -}}
+{{- $values := deepCopy .Values.gateway }}
+{{- $isScaled := dig "autoscaling" "enabled" false $values }}
+{{- if eq (toString $values.count) "auto" }}
+  {{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-gateway" (include "drover.name" .)) }}
+  {{- $_ := set $values "count" (ternary 0 3 (empty $live)) }}
+{{- end }}
+{{- $isDedicated := or $isScaled (ne (toString $values.count) "0") }}
+{{- dict "dedicated" $isDedicated "inReplicas" (or (not $isDedicated) (eq (toString $values.inReplicas) "true")) "values" $values | toYaml }}
+{{- end }}
+
+{{/* Prints "true" if the pods of a role run a gateway beside their replica. Takes the root context and the role. */}}
+{{- define "drover.isCombined" -}}
+{{- if and (eq .role "replica") (include "drover.gateways" .root | fromYaml).inReplicas }}true{{ end }}
+{{- end }}
+
 {{/* The cluster file. */}}
 {{- define "drover.config" -}}
 {{- $config := deepCopy .Values.config }}
@@ -67,7 +88,7 @@ gateway: { internal: 8610, metrics: 8611 }
   {{- fail "set config.feed.kafka to the addresses of your Kafka brokers" }}
 {{- end }}
 {{- if not (dig "control" "etcd" nil $config) }}
-  {{- if or (ne (int .Values.gateway.count) 1) (dig "autoscaling" "enabled" false .Values.gateway) }}
+  {{- if or (ne (toString .Values.gateway.count) "1") .Values.gateway.inReplicas (dig "autoscaling" "enabled" false .Values.gateway) }}
     {{- fail "several gateways share their head through etcd: set config.control.etcd to its client URLs, or gateway.count to 1 without an autoscaler" }}
   {{- end }}
   {{- $_ := unset $config "control" }}
@@ -82,7 +103,8 @@ gateway: { internal: 8610, metrics: 8611 }
 {{- if .Values.replica.basePersistence }}
   {{- $_ := set $own.replica "baseDatadir" "/var/lib/drover-base" }}
 {{- end }}
-{{- $_ := set $own "gateway" (dict "adminHost" "0.0.0.0") }}
+{{- /* Drover would otherwise count the cores of the Kubernetes node. Beside a replica, the larger number applies. */}}
+{{- $_ := set $own "gateway" (dict "adminHost" "0.0.0.0" "rpcThreads" (dig "gateway" "rpcThreads" 1 $config)) }}
 {{- if .Values.existingTlsSecret }}
   {{- $_ := set $own "tls" (dict "cert" "/run/secrets/tls/tls.crt" "key" "/run/secrets/tls/tls.key" "ca" "/run/secrets/tls/ca.crt") }}
 {{- end }}
@@ -106,7 +128,11 @@ gateway: { internal: 8610, metrics: 8611 }
   "on-demand" (dict "master" $genesis "replica" (omit $all.replica "state" "stateSyncEnode" "syncDutyCycle" "trie" "snapshots" "s3Endpoint" "baseDatadir" "stateHistory" "blockHistory"))
   "retain" (dict "replica" (pick $all.replica "vhosts" "minFreeDisk" "mapSize") "snapshots" $snapshots)
 }}
-{{- range $name, $section := get $sections .role }}
+{{- $own := get $sections .role }}
+{{- if include "drover.isCombined" . }}
+  {{- $own = merge $own $sections.gateway }}
+{{- end }}
+{{- range $name, $section := $own }}
   {{- with $section }}
     {{- $_ := set $config $name . }}
   {{- end }}
@@ -149,6 +175,7 @@ volumeMounts:
 
 {{/* A pod template. Takes the root context, the role, the role's values and its `containers` as text. */}}
 {{- define "drover.pod" -}}
+{{- $isCombined := include "drover.isCombined" . -}}
 metadata:
   labels: {{- include "drover.selector" . | nindent 4 }}
   annotations:
@@ -162,7 +189,7 @@ spec:
   enableServiceLinks: false
   # PID 1 cannot kill itself, which Drover does when its shutdown hangs.
   shareProcessNamespace: true
-  terminationGracePeriodSeconds: 60
+  terminationGracePeriodSeconds: {{ if $isCombined }}120{{ else }}60{{ end }}
   automountServiceAccountToken: false
   {{- with .root.Values.serviceAccountName }}
   serviceAccountName: {{ . }}
@@ -206,7 +233,8 @@ spec:
     {{- if not .values.persistence }}
     - { name: data, emptyDir: {} }
     {{- end }}
-    {{- with concat (.root.Values.extraVolumes | default list) (.values.extraVolumes | default list) }}
+    {{- $ofGateway := and $isCombined .root.Values.gateway.extraVolumes }}
+    {{- with concat (.root.Values.extraVolumes | default list) (.values.extraVolumes | default list) ($ofGateway | default list) | uniq }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
 {{- end }}
@@ -282,9 +310,18 @@ spec:
 {{/* The containers of a member. Takes the root context, the role and its values. */}}
 {{- define "drover.memberContainers" -}}
 {{- $command := ternary .role "replica" (has .role (list "master" "gateway")) }}
-{{- $ports := get (include "drover.ports" .root | fromYaml) $command -}}
+{{- $allPorts := include "drover.ports" .root | fromYaml }}
+{{- $ports := get $allPorts $command }}
+{{- $isCombined := include "drover.isCombined" . }}
+{{- $probed := ternary "metrics" "gateway-metrics" (empty $isCombined) -}}
 - name: {{ $command }}
   args:
+    {{- if $isCombined }}
+    - gateway
+    - --advertise=$(POD_IP)
+    - --id={{ include "drover.name" .root }}-gateway-r$(POD_INDEX)
+    - --
+    {{- end }}
     - {{ $command }}
     - --advertise=$(POD_IP)
     {{- /* The name of a Deployment's pod may be too long for an id. Drover then derives one from it. */}}
@@ -298,26 +335,36 @@ spec:
     {{- if .values.basePersistence }}
     - { name: base, mountPath: /var/lib/drover-base }
     {{- end }}
-    {{- with .values.extraVolumeMounts }}
+    {{- $ofGateway := and $isCombined .root.Values.gateway.extraVolumeMounts }}
+    {{- with concat (.values.extraVolumeMounts | default list) ($ofGateway | default list) | uniq }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
   ports:
     - { name: internal, containerPort: {{ int $ports.internal }} }
     - { name: metrics, containerPort: {{ int $ports.metrics }} }
-    {{- if eq .role "gateway" }}
+    {{- if $isCombined }}
+    - { name: gateway-link, containerPort: {{ int $allPorts.gateway.internal }} }
+    - { name: gateway-metrics, containerPort: {{ int $allPorts.gateway.metrics }} }
+    {{- end }}
+    {{- if or $isCombined (eq .role "gateway") }}
     - { name: rpc, containerPort: {{ include "drover.rpcPort" .root }} }
     {{- end }}
   # A replica may restore a snapshot or wait for a master before it listens.
-  startupProbe: { httpGet: { path: /live, port: metrics }, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 10800 }
-  livenessProbe: { httpGet: { path: /live, port: metrics }, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6 }
+  startupProbe: { httpGet: { path: /live, port: {{ $probed }} }, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 10800 }
+  livenessProbe: { httpGet: { path: /live, port: {{ $probed }} }, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6 }
   readinessProbe:
+    {{- if $isCombined }}
+    {{- /* Rollouts and evictions wait for the replica, but callers keep their gateways if no replica is complete. */}}
+    httpGet: { path: "/ready?replica=full", port: gateway-metrics }
+    {{- else }}
     {{- /* Only rollouts and evictions depend on a replica's readiness, because gateways find it by gossip. */}}
     httpGet: { path: {{ ternary "/ready?state=full" "/ready" (eq .role "replica") | quote }}, port: metrics }
+    {{- end }}
     # Two failures take less time than a gateway's drain delay.
     periodSeconds: 2
     timeoutSeconds: 2
     failureThreshold: 2
-  {{- if eq $command "replica" }}
+  {{- if and (eq $command "replica") (not $isCombined) }}
   lifecycle:
     preStop: { exec: { command: [drover, drain] } }
   {{- end }}

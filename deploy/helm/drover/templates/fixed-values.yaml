@@ -1,5 +1,6 @@
 {{- /* The values that old and new pods, or callers, must agree on. Each is a list, of which an upgrade must keep an entry. */}}
 {{- $config := .Values.config }}
+{{- $gateways := include "drover.gateways" . | fromYaml }}
 {{- $fixed := dict
   "config.cluster" (list (include "drover.cluster" .))
   "config.chain" (list $config.chain)
@@ -9,6 +10,7 @@
   "config.master.genesis" (list (dig "master" "genesis" "" $config))
   "config.gateway.group" (list (dig "gateway" "group" "main" $config))
   "config.gateway.httpsCert" (list (ternary "unset" "set" (empty (dig "gateway" "httpsCert" "" $config))))
+  "gateways" (compact (list (ternary "dedicated" "" $gateways.dedicated) (ternary "inReplicas" "" $gateways.inReplicas)))
   "existingSecret" (list .Values.existingSecret)
   "existingTlsSecret" (list .Values.existingTlsSecret)
   "service.port" (list .Values.service.port)

@@ -1,5 +1,7 @@
-{{- range $role, $ports := include "drover.ports" . | fromYaml }}
-{{- $values := get $.Values $role }}
+{{- $gateways := include "drover.gateways" . | fromYaml }}
+{{- $allPorts := include "drover.ports" . | fromYaml }}
+{{- range $role, $ports := omit $allPorts (ternary "" "gateway" $gateways.dedicated) }}
+{{- $values := ternary $gateways.values (get $.Values $role) (eq $role "gateway") }}
 {{- $member := dict "root" $ "role" $role "values" $values }}
 {{- $_ := set $member "containers" (include "drover.memberContainers" $member) }}
 ---
@@ -16,6 +18,9 @@ spec:
   ports:
     - { name: internal, port: {{ int $ports.internal }}, targetPort: internal }
     - { name: metrics, port: {{ int $ports.metrics }}, targetPort: metrics }
+    {{- if include "drover.isCombined" $member }}
+    - { name: gateway-metrics, port: {{ int $allPorts.gateway.metrics }}, targetPort: gateway-metrics }
+    {{- end }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -33,4 +38,16 @@ spec:
   {{- end }}
   selector:
     matchLabels: {{- include "drover.selector" $member | nindent 6 }}
+{{- end }}
+{{- if not $gateways.dedicated }}
+---
+# Keeps the gateways' address in `join` valid, so that moving them restarts no other role.
+apiVersion: v1
+kind: Service
+metadata: {{- include "drover.metadata" (dict "root" . "role" "gateway") | nindent 2 }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{- include "drover.selector" (dict "root" . "role" "replica") | nindent 4 }}
+  ports: [{ name: internal, port: {{ int $allPorts.gateway.internal }}, targetPort: gateway-link }]
 {{- end }}

@@ -7,7 +7,7 @@ spec:
     matchLabels: {{- include "drover.selector" (dict "root" .) | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-    - ports: [{ port: internal }, { port: metrics }]
+    - ports: [{ port: internal }, { port: metrics }, { port: gateway-link }, { port: gateway-metrics }]
       from:
         - podSelector:
             matchLabels: {{- include "drover.selector" (dict "root" .) | nindent 14 }}
@@ -16,7 +16,7 @@ spec:
       from: {{- toYaml . | nindent 8 }}
       {{- end }}
     {{- with .Values.networkPolicy.monitoring }}
-    - ports: [{ port: metrics }, { port: job-metrics }]
+    - ports: [{ port: metrics }, { port: gateway-metrics }, { port: job-metrics }]
       from: {{- toYaml . | nindent 8 }}
     {{- end }}
 {{- end }}

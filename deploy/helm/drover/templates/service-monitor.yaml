@@ -10,7 +10,7 @@ spec:
   selector:
     matchLabels: {{- include "drover.selector" (dict "root" .) | nindent 6 }}
   endpoints:
-    {{- range $port, $job := dict "metrics" "drover-$1" "job-metrics" "drover-snapshot" }}
+    {{- range $port, $job := dict "metrics" "drover-$1" "gateway-metrics" "drover-gateway" "job-metrics" "drover-snapshot" }}
     - port: {{ $port }}
       interval: {{ $.Values.serviceMonitor.interval }}
       # The alert rules and the Grafana dashboard expect these labels.
