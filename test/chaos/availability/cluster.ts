@@ -1,6 +1,6 @@
 /**
  * The cluster of the availability rig, and what a fault can do to it. Three simulated machines each run `drover run` from
- * one cluster file, with a secret and TLS. All have a gateway, and two also have geth, a master and a replica. HAProxy has
+ * one cluster file, with a secret and TLS. All have a gateway, and two also have geth, a master and, in the gateway's process, a replica. HAProxy has
  * the guide's configuration, once for the gateways and once for the two geth.
  */
 import type { ChildProcess } from 'node:child_process'
@@ -47,15 +47,29 @@ const SERVICE_OFFSET = 6
  * Runs first in each child of `drover run`: waits while the role is kept from starting, and then records the process ID.
  * A gateway also gets a larger share of the CPU where Linux allows it. Callers may wait for its restart, which takes
  * several times as long if it competes with the processes of all three machines. An executor that is kept down
- * crashes instead of replying.
+ * crashes instead of replying. A replica runs in its gateway's process, so files make its threads wait, crash or pause.
  */
 const PRELOAD = `const fs = require('node:fs')
 const role = process.argv[2]
-if (/^(gateway|replica|master|feed)$/.test(role) && require('node:worker_threads').isMainThread) {
-  while (fs.existsSync(role + '.down')) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100)
+const waitWhile = (file) => {
+  while (fs.existsSync(file)) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100)
+}
+if (/^(gateway|master|feed)$/.test(role) && require('node:worker_threads').isMainThread) {
+  waitWhile(role + '.down')
   fs.writeFileSync(role + '.pid', String(process.pid))
   if (role === 'gateway') fs.writeFile('/proc/self/autogroup', '-10', () => {})
 }
+const { threadName } = require('node:worker_threads')
+if (threadName === 'replica') {
+  waitWhile('replica.down')
+  fs.rmSync('replica.crash', { force: true })
+  setInterval(() => {
+    if (!fs.existsSync('replica.crash')) return
+    fs.rmSync('replica.crash')
+    throw new Error('an injected crash')
+  }, 100).unref()
+}
+if (threadName === 'replica' || threadName === 'applier') setInterval(waitWhile, 100, 'replica.paused').unref()
 const follower = require('node:worker_threads').workerData?.follower
 if (follower) {
   const { postMessage } = follower
@@ -199,6 +213,8 @@ export class Cluster {
 
   /** Signals a role's process if it is running, and waits for the exit that the signal causes. */
   async signal(machine: Machine, role: Role, signal: NodeJS.Signals): Promise<void> {
+    if (role === 'replica') return this.#signalReplica(machine, signal)
+
     const pid = this.pid(machine, role)
     if (pid === undefined) return
     process.kill(pid, signal)
@@ -238,6 +254,19 @@ export class Cluster {
       coordinator: machineOf(statuses.map(({ group }) => group?.coordinator)),
       master: machineOf(statuses.map(({ leader }) => leader)),
     }
+  }
+
+  /** Pauses, resumes or crashes a replica's own threads, and leaves the gateway in its process running. */
+  async #signalReplica(machine: Machine, signal: NodeJS.Signals): Promise<void> {
+    const fileOf = (kind: string): string => join(this.network.host(machine).dir, `replica.${kind}`)
+    if (signal === 'SIGCONT') return rmSync(fileOf('paused'), { force: true })
+    if (signal === 'SIGSTOP') return writeFileSync(fileOf('paused'), '')
+
+    writeFileSync(fileOf('crash'), '')
+    await until(
+      `the replica on ${machine} to stop`,
+      async () => !(await this.responds(machine, 'replica', '/live')),
+    )
   }
 
   async #startServices(): Promise<void> {

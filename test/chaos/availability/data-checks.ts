@@ -103,7 +103,7 @@ async function checkStores(cluster: Cluster): Promise<void> {
   }
   await waitUntilEqual('the stores of the replicas')
   const release = cluster.keepDown('node2', 'replica')
-  await cluster.signal('node2', 'replica', 'SIGKILL')
+  await cluster.signal('node2', 'gateway', 'SIGKILL')
   rmSync(join(cluster.dataDir('node2'), 'replica'), { recursive: true })
   release()
   await waitUntilEqual('an old and a new store')

@@ -25,7 +25,7 @@ export const CHECKS: Readonly<Record<string, (site: Site) => Promise<void>>> = {
 
 async function checkUsers({ machines: [node1] }: Site): Promise<void> {
   const connect = `node -e "net.connect('/var/lib/geth/geth.ipc', process.exit)"`
-  for (const role of ['master', 'replica', 'gateway', 'dashboard', 'snapshot create', 'snapshot retain']) {
+  for (const role of ['master', 'gateway', 'dashboard', 'snapshot create', 'snapshot retain']) {
     const user = await node1.shell(`stat -c %U /proc/${await pidOf(node1, role)}`)
     const { stderr } = await node1.run(`sudo -u ${user} ${connect}`)
     assert.match(stderr, role === 'master' ? /^$/ : /EACCES/, role)

@@ -110,11 +110,12 @@ test(
       })
     }
 
-    const gateway = pidOf(n2, 'gateway')
+    const master = pidOf(n2, 'master') ?? assert.fail('no master')
     const replica = pidOf(n2, 'replica') ?? assert.fail('no replica')
+    assert.equal(pidOf(n2, 'gateway'), replica, 'both roles run in one process')
     process.kill(replica, 'SIGKILL')
     await waitFor('a new replica', WAIT_MS, () => (pidOf(n2, 'replica') ?? replica) !== replica || undefined)
-    assert.equal(pidOf(n2, 'gateway'), gateway)
+    assert.equal(pidOf(n2, 'master'), master)
 
     edit('\nchain: ', '\nchain: 7 # ')
     n3.signal('SIGHUP')
@@ -125,7 +126,7 @@ test(
     await n3.waitForLog(/cannot reload the cluster file.*did you mean/)
     edit('stateHistroy', 'batchRequestLimit: 7\n  stateHistory')
     n3.signal('SIGHUP')
-    await n3.waitForLog(/reloaded the cluster file.* restarted=replica$/m)
+    await n3.waitForLog(/reloaded the cluster file.* restarted=gateway\+replica$/m)
 
     if (isFullSize) {
       // This machine has the feed, a master and a voter, whose addresses the others know from the file.

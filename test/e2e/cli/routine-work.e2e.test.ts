@@ -168,7 +168,7 @@ test('the secret, the certificate and the CA are replaced in three rounds', need
       { secret, ca },
     ]) {
       write(round)
-      for (const i of hosts.keys()) assert.match(await reload(i), /gateway,replica,master/)
+      for (const i of hosts.keys()) assert.match(await reload(i), /gateway\+replica,master/)
     }
   }),
 )
