@@ -67,7 +67,8 @@ function run(seed: number, share: number) {
   const memory = memoryKeyValue()
   const disk = new ColdDisk()
   const random = createPrng(seed)
-  const store = openStore(disk.mount(memory), { compress: stored, trie: true })
+  // Without a state cache, so that each phase reads from the disk.
+  const store = openStore(disk.mount(memory), { compress: stored, trie: true, cachedSlotsMax: 0 })
   const { header, config, view, rules } = world
   const codes = [...view.codes].map(([hash, code]) => ({ hash: fromHex(hash), code }))
   store.initialise(
