@@ -9,8 +9,7 @@ import type { ForwardItem } from '#ethereum/rpc/server/response.ts'
 import type { StoreView } from '#store/store-view.ts'
 import type { CallOptions } from '#replica/rpc/call/run-call.ts'
 import { declareCallMetrics } from '#replica/rpc/call/call-metrics.ts'
-import type { Methods } from '#replica/rpc/call/handler.ts'
-import { CONTENDED_BATCH_CALLS_MAX, replicaRpcLimits } from '#replica/rpc/limits.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
 import { createRevisionReader, withInvalidation } from '#replica/rpc/view/revision.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
@@ -18,7 +17,6 @@ import { createSharedViews } from '#replica/rpc/view/shared-view.ts'
 import type { BatchDeps, BatchOutcome, Calls, ExecutionDeps, RequestContext } from './batch.ts'
 import { BatchContext } from './batch-context.ts'
 import { BatchExecution, type Execution } from './batch-execution.ts'
-import { TurnBudget } from './turn-budget.ts'
 import { type CurrentSettings, currentSettings } from '#replica/rpc/view/current-settings.ts'
 import { withScanResumption } from '#replica/rpc/compute/offload.ts'
 import { SlicedCalls } from '#replica/rpc/compute/sliced-calls.ts'
@@ -39,7 +37,7 @@ const NONE_AWAITED: readonly ForwardReason[] = []
 
 export interface BatchExecutor {
   readonly currentSettings: CurrentSettings
-  /** Executes a batch. Returns synchronously if it need not queue, and fits in one time slice. */
+  /** Executes a batch. Returns synchronously if it fits in one time slice. */
   run(body: Calls, request: RequestContext): BatchOutcome | Promise<BatchOutcome>
   /** Returns a promise if a body with a portable call should wait a moment for the profile of a new head. */
   awaitProfile(body: Calls, request: RequestContext): Promise<void> | undefined
@@ -54,10 +52,6 @@ export function createBatchExecutor(options: CallOptions, deps: BatchDeps): Batc
   const views = createSharedViews(deps.store, deps)
   const methods = deps.methods ?? createMethods(options.clientVersion)
   const revisionOf = createRevisionReader(deps.sharedStatus)
-
-  // Without `nextTurn` there is no event loop to share, as in a simulation.
-  const { clock, nextTurn, limitsTurns = true } = deps
-  const turns = nextTurn && limitsTurns ? new TurnBudget({ clock, nextTurn }) : undefined
 
   const shared: ExecutionDeps = {
     ...deps,
@@ -96,19 +90,8 @@ export function createBatchExecutor(options: CallOptions, deps: BatchDeps): Batc
         storeView.release()
       }
     },
-    run(body, request) {
-      const start = () => execute({ body, request, awaited: NONE_AWAITED }, shared)
-      return turns && isHeavy(body, methods) ? turns.run(request, start) : start()
-    },
+    run: (body, request) => execute({ body, request, awaited: NONE_AWAITED }, shared),
   }
-}
-
-/** Returns true for a batch of many calls, and for one with a call that may read more than one block or account. */
-function isHeavy({ items }: Calls, methods: Methods): boolean {
-  if (items.length > CONTENDED_BATCH_CALLS_MAX) return true
-  return items.some(
-    (item) => item.kind === 'call' && (methods.get(item.call.method)?.costClass ?? 'light') !== 'light',
-  )
 }
 
 interface Attempt extends Execution {

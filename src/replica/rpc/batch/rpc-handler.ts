@@ -6,6 +6,7 @@
  * because the gateway does that, and may try another replica meanwhile.
  */
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
+import { methodOf } from '#ethereum/rpc/methods/method-table.ts'
 import type { RpcResponse } from '#ethereum/rpc/server/response.ts'
 import type { StoreView } from '#store/store-view.ts'
 import { failure, type Retry, retryLater } from '#replica/rpc/call/run-call.ts'
@@ -15,10 +16,11 @@ import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import { type RpcError, TIMED_OUT } from '#ethereum/rpc/server/errors.ts'
 import type { RpcSettings } from '#ethereum/rpc/server/settings.ts'
-import { type Call, readBody } from '#ethereum/rpc/server/envelope.ts'
+import { type Body, type Call, readBody } from '#ethereum/rpc/server/envelope.ts'
 import type { CallOptions } from '#replica/rpc/call/run-call.ts'
 import type { BatchDeps, BatchOutcome, Calls, RequestContext } from './batch.ts'
 import { createBatchExecutor } from './batch-executor.ts'
+import { TurnBudget } from './turn-budget.ts'
 
 export type RpcHandlerOptions = CallOptions
 
@@ -44,6 +46,9 @@ export interface RpcHandler {
 /** After `notHeld` or `overloaded`, a gateway tries another replica, or this one again. */
 export type RpcHandlerResult = RpcResponse | { readonly kind: 'notHeld' | 'overloaded' }
 
+/** A longer body counts as heavy, whatever its methods are. This is a batch of about 15 balances. */
+const SHORT_BODY_BYTES_MAX = 2_048
+
 const OVERLOADED: RpcHandlerResult = { kind: 'overloaded' }
 const REORG: Retry = { cause: 'left', error: retryError('reorg') }
 
@@ -51,9 +56,12 @@ const REORG: Retry = { cause: 'left', error: retryError('reorg') }
 export function createRpcHandler(options: RpcHandlerOptions, deps: RpcHandlerDeps): RpcHandler {
   const served = createServedHeads()
   const runner = createBatchExecutor(options, deps)
-  const { sharedStatus } = deps
+  const { sharedStatus, clock, nextTurn, limitsTurns = true } = deps
+  // Without `nextTurn` there is no event loop to share.
+  const turns = nextTurn && limitsTurns ? new TurnBudget({ clock, nextTurn }) : undefined
 
-  const serve = (body: Calls, request: RequestContext): RpcHandlerResult | Promise<RpcHandlerResult> => {
+  const serve = (body: Body, request: RequestContext): RpcHandlerResult | Promise<RpcHandlerResult> => {
+    if (body.kind === 'rejected') return { batch: false, items: [{ kind: 'responded', json: body.json }] }
     if (isLate(request, deps)) return failAll(body, TIMED_OUT)
 
     // Refuse gateways that have other replicas until this one has caught up. The gateway of its own port reads
@@ -79,14 +87,32 @@ export function createRpcHandler(options: RpcHandlerOptions, deps: RpcHandlerDep
     settings: () => runner.currentSettings().settings,
     releaseIdleView: runner.releaseIdleView,
     handle(bytes, request) {
-      // Apply no limit to a batch's length. A gateway has applied it to its own callers, and the batches that it
-      // builds for itself may be longer.
-      const body = readBody(bytes, 0)
-      if (body.kind === 'rejected') return { batch: false, items: [{ kind: 'responded', json: body.json }] }
+      if (turns === undefined) return serve(read(bytes), request)
 
-      return serve(body, request)
+      // Queue a long body before it is parsed. Its objects would otherwise outlive the young generation while it waits.
+      if (bytes.length > SHORT_BODY_BYTES_MAX) {
+        const kept = turns.hasTime() ? bytes : new Uint8Array(bytes)
+        return turns.run(request, () => serve(read(kept), request))
+      }
+
+      const body = read(bytes)
+      return isLight(body) ? serve(body, request) : turns.run(request, () => serve(body, request))
     },
   }
+}
+
+/**
+ * Parses a body without a limit on a batch's length. A gateway has applied that to its own callers, and the batches that it
+ * builds for itself may be longer.
+ */
+function read(bytes: Uint8Array): Body {
+  return readBody(bytes, 0)
+}
+
+/** Returns true if no call of a body reads more than one block or account. */
+function isLight(body: Body): boolean {
+  if (body.kind === 'rejected') return true
+  return body.items.every((item) => item.kind !== 'call' || methodOf(item.call.method)?.costClass === 'light')
 }
 
 function resultOf(outcome: BatchOutcome, body: Calls): RpcHandlerResult {

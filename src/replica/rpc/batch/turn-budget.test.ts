@@ -3,8 +3,8 @@ import { test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 import { TurnBudget } from './turn-budget.ts'
 
-/** Creates a budget whose batches take 1 ms each, and whose turns the test ends. */
-function rig() {
+/** Creates a budget whose batches take `batchMs` each, and whose turns the test ends. */
+function rig(batchMs = 1) {
   let nowMs = 0
   const scheduled: (() => void)[] = []
   const clock = { nowMs: () => nowMs }
@@ -16,7 +16,7 @@ function rig() {
     started,
     submit(callerKey: number, count: number, signal = new AbortController().signal) {
       const start = (): void => {
-        nowMs++
+        nowMs += batchMs
         started.push(callerKey)
       }
       return Array.from({ length: count }, () => budget.run({ callerKey, signal }, start))
@@ -40,6 +40,13 @@ test('TurnBudget starts batches at once for 4 ms, and then lets callers take tur
   assert.deepEqual(started, [1, 1, 1, 1])
   assert.deepEqual(await nextTurn(), [1, 2, 1, 2])
   assert.deepEqual(await nextTurn(), [1, 1, 1])
+})
+
+test('TurnBudget does not count brief batches', () => {
+  const { submit, started } = rig(0.1)
+  submit(1, 100)
+
+  assert.equal(started.length, 100)
 })
 
 test('TurnBudget does not carry spent time into the next turn', async () => {

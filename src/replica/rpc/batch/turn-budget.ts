@@ -12,6 +12,11 @@ import type { Requester } from '#replica/rpc/compute/sliced-calls.ts'
 /** The time for heavy batches in one turn. The last one that starts may run beyond it. */
 const TURN_MS = 4
 /**
+ * A batch that ends sooner is not counted. Such a call, like `balanceOf`, delays others no more than a light read and its
+ * socket do, and a queue would add a fifth to its cost.
+ */
+const BRIEF_MS = 0.2
+/**
  * While batches wait, they get this share of the time that other work has taken, up to `TURN_MS_MAX`. A flood of light reads
  * makes each turn long, and would otherwise starve them.
  */
@@ -37,6 +42,11 @@ export class TurnBudget {
     this.#deps = deps
   }
 
+  /** Returns true if `run` would start a batch at once. */
+  hasTime(): boolean {
+    return this.#permit.isAvailable()
+  }
+
   /**
    * Calls `start` at once if this turn has time left, and otherwise in a later one.
    *
@@ -59,8 +69,10 @@ export class TurnBudget {
       return start()
     } finally {
       const endMs = clock.nowMs()
-      this.#leftMs -= endMs - startMs
-      if (endMs > startMs) this.#scheduleRefill()
+      if (endMs - startMs >= BRIEF_MS) {
+        this.#leftMs -= endMs - startMs
+        this.#scheduleRefill()
+      }
 
       if (this.#leftMs > 0) this.#permit.release()
       else this.#exhaustedAtMs = endMs

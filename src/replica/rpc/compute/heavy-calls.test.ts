@@ -228,6 +228,20 @@ test('a burst of calls is spread over several turns, and a light read passes it'
   for (const { numbers } of await Promise.all(calls)) assert.deepEqual(numbers, [1])
 })
 
+test('a long body that waits for its turn is read from a copy, because its buffer is only borrowed', async () => {
+  const { add, request, handler, servedHead } = replica(undefined, undefined, { limitsTurns: true })
+  add()
+  const burst = Promise.all(Array.from({ length: 100 }, () => request(LIGHT)))
+  const calls = Array.from({ length: 100 }, (_, id) => ({ jsonrpc: '2.0', id, method: 'eth_chainId' }))
+  const body = utf8(JSON.stringify(calls))
+
+  const waiting = handler.handle(body, { signal: new AbortController().signal, head: servedHead() })
+  body.fill(0)
+  const response = await waiting
+  assert.equal('items' in response && response.items.length, 100)
+  await burst
+})
+
 test('a second heavy call runs on the compute thread, whatever it looks like and whoever sends it', async () => {
   const unlike = { data: HEAVY.data.replace('0x630007a1', '0x630007a2') }
   for (const [second, callerKey] of [
