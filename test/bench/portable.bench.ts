@@ -278,7 +278,7 @@ async function measureOverhead(
     const deployment = await Deployment.start(path, { bed, runDir }, stack)
     await deployment.addMaster()
     await deployment.produceEmpty()
-    const { replica } = await deployment.addServers('r1')
+    const { replica } = await deployment.addServers('r1', { apart: true })
     const { http, pid } = deployment.node
     return {
       replica: { server, url: replica.url, pids: [pidOf(replica)] },

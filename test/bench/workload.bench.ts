@@ -6,7 +6,7 @@
  *   --only NAME,…  kinds of requests (workload/requests.ts), `mainnetCalls`, `randomTrace`, `latency`, and `saturation`
  *                  or its cells, such as `balance/ws`. Unless they are named, `--quick` leaves out `heads`, `idle`
  *                  and `randomTraceOsaka`.
- *   --beside DIR   also measures the replica and gateway of another installed checkout, in the same turns
+ *   --beside DIR   also measures the servers of another installed checkout, in the same turns
  *   --plot FILE    draws the CPU time of calls at geth, reth and Drover as SVG
  *   --keep DIR     works in this new directory, and leaves the data directories and logs there
  */

@@ -50,7 +50,7 @@ export async function measureColdCalls({ isQuick, rounds, log }: Plan): Promise<
   await nextBlock(deployment, [])
 
   log('starting replicas with and without the full state')
-  const { replica: complete, gateway: alone } = await deployment.addServers('complete')
+  const { replica: complete, gateway: alone } = await deployment.addServers('complete', { apart: true })
   const onDemand = await deployment.addOnDemandReplica('on-demand', complete)
   const empty = await deployment.addEmptyReplica('empty')
   const both = await deployment.addGateway('both', [complete, onDemand])

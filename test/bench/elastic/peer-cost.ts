@@ -37,7 +37,7 @@ export async function measurePeerCost({ isQuick, rounds, log }: Plan): Promise<P
   const master = await deployment.addMaster()
   log('filling a complete replica with the workload')
   await nextBlock(deployment, [])
-  const { replica: complete } = await deployment.addServers('complete')
+  const { replica: complete } = await deployment.addServers('complete', { apart: true })
   const onDemand = await deployment.addOnDemandReplica('on-demand', complete)
 
   const from = { prng: createPrng('elastic'), targets: { ...bed, blocks: [], transactions: [] } }

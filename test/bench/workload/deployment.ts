@@ -17,7 +17,7 @@ import { untilLinked } from '#test/support/wait-for-links.ts'
 import { type Chain, startNode } from './bed.ts'
 import { checkFrames } from './compare.ts'
 import { FrameReader } from './frame-reader.ts'
-import { environmentFor, INCOMPATIBLE, stateSyncFlag } from './other-checkout.ts'
+import { environmentFor, INCOMPATIBLE, runsBothRoles, stateSyncFlag } from './other-checkout.ts'
 
 /** How a master proves a block: with a witness from its node, on its own store, or without rules by a walk. */
 export type Path = 'witness' | 'local' | 'walk'
@@ -25,6 +25,7 @@ export type Path = 'witness' | 'local' | 'walk'
 const SOURCE_OF = { witness: 'witness', local: 'execute', walk: 'walk' } satisfies Record<Path, Source>
 export const FULL_SPEED = ['--sync-duty-cycle', '100', '--min-free-disk', '0']
 export const NO_CACHE = ['--cache-size', '0']
+const TEXT_LOG = ['--log-format', 'text']
 /** One epoch. On mainnet, the finalized block is at least two behind. */
 const FINALITY_LAG_BLOCKS = 32
 const WAIT_MS = 600_000
@@ -37,7 +38,7 @@ export interface Member {
   readonly url: string
 }
 
-/** A replica, and a gateway in front of it. By default, neither caches results. */
+/** A replica, and a gateway in front of it, which may be one process. By default, neither caches results. */
 export interface Servers {
   readonly replica: Member
   readonly gateway: Member
@@ -119,6 +120,7 @@ export class Deployment {
    * @param options.history whether the replica also backfills the bed's blocks
    * @param options.cache whether they keep their default caches
    * @param options.group whether the gateway forms a group, with a control store of its own
+   * @param options.apart whether each has a process of its own, so that the replica can be measured alone
    * @param options.project the directory of another checkout to run them from
    */
   async addServers(
@@ -127,25 +129,23 @@ export class Deployment {
       readonly history?: boolean
       readonly cache?: boolean
       readonly group?: boolean
+      readonly apart?: boolean
       readonly project?: string
     } = {},
   ): Promise<Servers> {
-    const { history = false, cache = false, project } = options
+    const { history = false, cache = false, project = this.#project } = options
     const masters = ['--masters', this.#link('m1'), ...(cache ? [] : NO_CACHE)]
-    const sync = [
-      stateSyncFlag(project ?? this.#project),
-      ...FULL_SPEED,
-      ...(history ? ['--block-history', 'all'] : []),
-    ]
+    const sync = [stateSyncFlag(project), ...FULL_SPEED, ...(history ? ['--block-history', 'all'] : [])]
     const control = options.group ? await this.#addControlStore() : []
-    const [replica, gateway] = await Promise.all([
-      this.#start(id, ['replica', ...this.#memberFlags(id), ...masters, ...sync, '--port'], project),
-      this.#start(
-        `${id}-gateway`,
-        ['gateway', '--replicas', this.#link(id), ...masters, ...control, '--port'],
-        project,
-      ),
-    ])
+    const roles = {
+      replica: ['replica', ...this.#memberFlags(id), ...masters, ...sync, '--port'],
+      gateway: ['gateway', '--replicas', this.#link(id), ...masters, ...control, '--port'],
+    }
+    const { replica, gateway } =
+      options.apart || !runsBothRoles(project)
+        ? await this.#startApart(id, roles, project)
+        : await this.#startTogether(id, roles, project)
+
     await until(replica, 'sync the state', async () => (await metricOf(replica, SYNC_PROGRESS_METRIC)) === 1)
     if (history) await until(replica, 'backfill', () => replica.process.log.includes('backfill complete'))
     await this.untilServed({ replica, gateway })
@@ -287,10 +287,29 @@ export class Deployment {
     return ['--control', address, '--control-cache-dir', dir]
   }
 
+  async #startTogether(
+    id: string,
+    roles: Record<keyof Servers, string[]>,
+    project?: string,
+  ): Promise<Servers> {
+    const port = await freePort()
+    const args = [...roles.gateway, String(port), ...TEXT_LOG, '--', ...roles.replica]
+    const replica = await this.#start(id, args, project)
+    return { replica, gateway: { ...replica, url: `http://127.0.0.1:${port}` } }
+  }
+
+  async #startApart(id: string, roles: Record<keyof Servers, string[]>, project?: string): Promise<Servers> {
+    const [replica, gateway] = await Promise.all([
+      this.#start(id, roles.replica, project),
+      this.#start(`${id}-gateway`, roles.gateway, project),
+    ])
+    return { replica, gateway }
+  }
+
   /** @param args the command line, which ends with the flag that takes the HTTP port */
   async #start(id: string, args: readonly string[], project = this.#project): Promise<Member> {
     const port = await freePort()
-    const process = new DroverProcess(...args, String(port), '--log-format', 'text').killOn(INCOMPATIBLE)
+    const process = new DroverProcess(...args, String(port), ...TEXT_LOG).killOn(INCOMPATIBLE)
     const member = {
       id,
       url: `http://127.0.0.1:${port}`,

@@ -54,6 +54,11 @@ export function stateSyncFlag(project: string | undefined): string {
     : '--state=sync'
 }
 
+/** Returns whether one process runs a gateway with its replica. Without a project, it is about this checkout. */
+export function runsBothRoles(project: string | undefined): boolean {
+  return project === undefined || referenceOf(project).includes(' -- replica ')
+}
+
 function referenceOf(project: string): string {
   return readFileSync(join(project, 'docs', 'reference', 'cli.md'), 'utf8')
 }
