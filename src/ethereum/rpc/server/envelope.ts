@@ -153,7 +153,7 @@ function tryParse(text: string): unknown {
 }
 
 /** Parses one call, or returns undefined if the text is not JSON. */
-export function readCall(text: string): BodyItem | undefined {
+function readCall(text: string): BodyItem | undefined {
   const value = tryParse(text)
   return value === undefined ? undefined : callOf(value, text)
 }

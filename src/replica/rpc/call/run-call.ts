@@ -373,10 +373,7 @@ function* invokeHandler(handler: Handler, call: Call, context: RpcContext): Step
 }
 
 /** Builds the response with a result. */
-export function success(
-  { idText, notification }: Call,
-  result: Json | EncodedResult | EncodedParts,
-): CallResponse {
+function success({ idText, notification }: Call, result: Json | EncodedResult | EncodedParts): CallResponse {
   if (!(result instanceof EncodedResult || result instanceof EncodedParts))
     return { item: notification ? SILENT : { kind: 'responded', json: resultText(idText, jsonText(result)) } }
 
