@@ -69,6 +69,8 @@ export function startOwnGateway(
       masters: [],
       followNode: 'never',
       secret: undefined,
+      // No call reaches a node, so let the replica explain that. The policy would name an option that a replica lacks.
+      forwardMethods: ['*', 'jsTracers'],
       // A replica limits requests for each caller, and by its memory.
       requestsInFlightMax: Infinity,
       requestsQueuedMax: 0,

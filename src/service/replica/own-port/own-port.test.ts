@@ -11,6 +11,8 @@ import { HALTING_CONDITIONS } from '#base/telemetry/condition-table.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
 import { EMPTY_CODE_HASH } from '#ethereum/chain/state-view.ts'
+import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
+import { PASS_THROUGH } from '#ethereum/rpc/pass-through/table.ts'
 import type { RpcHandlerOptions } from '#replica/rpc/batch/rpc-handler.ts'
 import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
 import { createTestHandler, type TestHandler } from '#replica/testing/test-handler.ts'
@@ -174,6 +176,8 @@ test("a call that needs a node gets the replica's own response at once", async (
     [call('eth_getTransactionCount', alice, 'pending'), /^-32000 pending state is not available/],
     [call('eth_sendRawTransaction', '0x00'), /^-32000 this request needs a node: send it to a gateway/],
     [call('txpool_status'), /^-32000 this request needs a node: send it to a gateway/],
+    [call('txpool_content'), /^-32000 this request needs a node: send it to a gateway/],
+    [call('debug_traceBlockByNumber', '0x1', { tracer: '{}' }), /^-32000 a JavaScript tracer needs a node/],
     [call('eth_newBlockFilter'), /^-32601 replicas do not support filters/],
     [call('eth_getFilterLogs', '0x1'), /^-32601 replicas do not support filters/],
     [call('admin_peers'), /^-32601 the method admin_peers does not exist/],
@@ -186,6 +190,12 @@ test("a call that needs a node gets the replica's own response at once", async (
       else assert.deepEqual(result, expected, request.method)
     }
   }
+})
+
+test('no error advises an option of gateways', async (t) => {
+  const { post } = replica(t)
+  for (const method of [...Object.keys(METHODS), ...PASS_THROUGH.keys()])
+    assert.doesNotMatch((await post(call(method))).body, /--forward-methods|start it with --masters/, method)
 })
 
 test('a replica without the index names the option that a call needs', async (t) => {
