@@ -122,7 +122,6 @@ const JUSTIFIED = {
     'departedNodeTimeMaxMs',
     'outageWaitMaxMs',
     'leaseWaitMaxMs',
-    'blockWaitMaxMs',
     'blockReadTimeoutMs',
     'headerReadsMax',
     'stalledReadsMax',

@@ -56,7 +56,7 @@ groups:
           summary: |-
             {{- if eq $labels.code "feed/host-down" }}{{ $labels.instance }}: Prometheus cannot reach the feed host (feed/host-down){{ end }}
             {{- if eq $labels.code "feed/unreachable" }}{{ $labels.instance }}: no master can reach the feed (feed/unreachable){{ end }}
-            {{- if eq $labels.code "feed/stale" }}{{ $labels.instance }}: no feed record has arrived for longer than --stale-after: this replica is not ready for direct requests until records arrive again (feed/stale){{ end }}
+            {{- if eq $labels.code "feed/stale" }}{{ $labels.instance }}: no feed record has arrived for longer than --stale-after: this replica is not ready at its own port until records arrive again (feed/stale){{ end }}
           description: |-
             {{- if eq $labels.code "feed/host-down" }}Start it; its log says why it has stopped.{{ end }}
             {{- if eq $labels.code "feed/unreachable" }}See the log for the reason; check the feed host or the brokers, and the network.{{ end }}

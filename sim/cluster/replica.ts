@@ -140,7 +140,6 @@ export function replicaProgram(deps: ReplicaDeps): Program {
           random: incarnation.random,
           log,
           meter: noopMeter,
-          renderMetrics: () => noopMeter.render(),
         },
         scope,
       )

@@ -226,7 +226,7 @@ export const CONDITIONS = {
   },
   'feed/stale': {
     message:
-      'no feed record has arrived for longer than --stale-after: this replica is not ready for direct requests until records arrive again',
+      'no feed record has arrived for longer than --stale-after: this replica is not ready at its own port until records arrive again',
     resolved: 'the feed is delivering records steadily again: this replica is ready',
     remedy:
       'with feed/unreachable, check the feed host or the brokers, and the network; otherwise check the masters',
@@ -583,7 +583,7 @@ export const PUBLIC_CONDITIONS: readonly ConditionCode[] = ['fork/stopped', 'for
 
 /**
  * Conditions under which a replica has stopped following the feed. Its head may be old or on a removed branch, so it
- * is not ready, and serves direct callers only finalized blocks.
+ * is not ready, and serves only finalized blocks at its own port.
  */
 export const HALTING_CONDITIONS: readonly ConditionCode[] = [
   'replica/bad-frame',

@@ -43,12 +43,6 @@ export const replicaRpcLimits = {
     what: 'RPC threads that may be replaced in a row, each failing within 30 s of the last restart',
     over: 'the replica stops',
   },
-  blockWaitMaxMs: {
-    value: 500,
-    unit: 'ms',
-    what: 'time that a request waits for a block that is announced but not served yet',
-    over: 'rejected with -32005, and with 503 if the body has no other calls',
-  },
   longBatchesMax: {
     value: 2, // a light request waits for one time slice of each
     unit: 'requests',
@@ -64,14 +58,14 @@ export const replicaRpcLimits = {
   bufferedResponseBytesMax: {
     value: 60 * 1024 * 1024, // less than a link buffers
     unit: 'bytes',
-    what: 'size of a batch response, including the call that exceeds --batch-response-max-size; that option is added if it is above 48 MiB',
-    over: 'a gateway repeats that call alone and streams its response; a direct caller gets -32003',
+    what: 'size of a batch response, including the call that exceeds --batch-response-max-size',
+    over: 'a gateway repeats that call alone and streams its response',
   },
   traceBytesMax: {
     value: 56 * 1024 * 1024, // with the rest of its response, less than a connection may leave unread
     unit: 'bytes',
     what: 'memory that a tracer may take without a check, and size of a trace or simulation in a batch',
-    over: 'the tracer grows while memory is free (see --max-memory). A gateway repeats the call of a batch alone; a direct caller gets -32003',
+    over: 'the tracer grows while memory is free (see --max-memory). A gateway repeats the call of a batch alone',
   },
   ...spoolLimits,
   fetchedStateBytesMax: {

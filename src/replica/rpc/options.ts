@@ -124,7 +124,7 @@ export const replicaOptions = {
     min: 5_000,
     max: 604_800_000,
     group: 'Cluster',
-    help: "Fail this replica's /ready and its direct reads of the head after the feed has been silent for this long. Gateways still use it while it has their head",
+    help: "Fail this replica's /ready and reads of the head at its own port after the feed has been silent for this long. Gateways still use it while it has their head",
   },
   serve: {
     flag: 'serve',

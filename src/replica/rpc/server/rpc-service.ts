@@ -6,7 +6,7 @@
  */
 import type { ChainConfig } from '#ethereum/chain/fork/rules.ts'
 import type { ChannelMailbox } from '#base/io/channel.ts'
-import type { Meter, RenderMetrics } from '#base/io/meter.ts'
+import type { Meter } from '#base/io/meter.ts'
 import type { Spools } from '#base/io/storage/spools.ts'
 import { orAborted } from '#base/lib/abort.ts'
 import { Fault } from '#base/lib/fault.ts'
@@ -34,7 +34,6 @@ export interface RpcServiceDeps
   readonly spools?: Spools
   readonly applier: ChannelMailbox
   readonly meter: Meter
-  readonly renderMetrics?: RenderMetrics
   /** Aborted if the store is damaged, and the thread goes on. The replica's own port then discards all results. */
   readonly damaged?: AbortSignal | undefined
   /** The mailbox of the compute queue, if there are compute workers. */
