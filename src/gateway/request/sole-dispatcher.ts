@@ -10,8 +10,8 @@ import { partReadBy } from '#ethereum/rpc/methods/need.ts'
 import { CODE, type RpcError } from '#ethereum/rpc/server/errors.ts'
 import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import { type Call, type Calls, failure, isSettled, readCalls, type Settled } from '#gateway/calls/calls.ts'
-import type { Dispatcher } from '#gateway/request/dispatcher.ts'
-import { type FinalizedReadsDeps, withFinalizedReads } from '#gateway/request/finalized-reads.ts'
+import type { Dispatcher } from './dispatcher.ts'
+import { type FinalizedReadsDeps, withFinalizedReads } from './finalized-reads.ts'
 
 const SUSPECT_STATE = retryError('suspect_state')
 /** The threads behind a port share no filters, so a poll could not rely on finding its filter. */

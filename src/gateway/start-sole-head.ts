@@ -11,9 +11,9 @@ import type { Clock } from '#base/io/clock.ts'
 import { Listeners } from '#base/lib/listeners.ts'
 import type { Link } from '#cluster/link/client.ts'
 import type { SoleReplica } from '#cluster/link/sole-replica.ts'
-import { bindTo, type HeadView } from '#gateway/head/head.ts'
-import { createWaitQueue } from '#gateway/head/waits.ts'
-import { NodeLoad } from '#gateway/status/node-load.ts'
+import { bindTo, type HeadView } from './head/head.ts'
+import { createWaitQueue } from './head/waits.ts'
+import { NodeLoad } from './status/node-load.ts'
 
 const NO_OUTAGES: HeadView['outages'] = { sinceMs: () => Infinity, lastHeldMs: () => Infinity }
 
