@@ -1,8 +1,12 @@
 /** Tests a gateway's main thread together with several workers. The test decides when each receives its messages. */
 import assert from 'node:assert/strict'
+import { mkdtempDisposableSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { test } from 'node:test'
 import { silent } from '#base/io/logger.ts'
 import { bodyToBytes } from '#base/io/net/http.ts'
+import { createDisk } from '#base/io/node/disk/disk.ts'
 import { fromUtf8 } from '#base/lib/bytes.ts'
 import { createMemoryTransport } from '#base/io/testing/memory-transport.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
@@ -12,6 +16,7 @@ import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { createDirectory } from '#cluster/link/directory.ts'
 import '#test/support/wasm.ts'
 import { startGatewayWorker } from './gateway.ts'
+import { DurableHead } from './head/durable-head.ts'
 import { connectWorker, startGatewayMain } from './main.ts'
 import { GATEWAY_DEFAULTS } from './testing/defaults.ts'
 import { GROUP_SETTINGS, LIMITS, requestOf, rpc } from './testing/harness.ts'
@@ -21,7 +26,7 @@ import { headAt, SECRET, startStubReplica } from './testing/stub-replica.ts'
 const SETTINGS = { ...GATEWAY_DEFAULTS, ...LIMITS, id: 'g', secret: SECRET }
 const READ = rpc('eth_getBalance', [`0x${'11'.repeat(20)}`, 'latest'])
 
-async function openGateway({ isInGroup }: { readonly isInGroup: boolean }) {
+async function openGateway({ isInGroup, dir }: { readonly isInGroup: boolean; readonly dir?: string }) {
   const clock = createVirtualClock()
   const transport = createMemoryTransport(clock)
   const scope = openScope('test')
@@ -37,7 +42,15 @@ async function openGateway({ isInGroup }: { readonly isInGroup: boolean }) {
   }
 
   const sharing = { settings: { ...GROUP_SETTINGS, listen: 'g:1' }, control: createMemoryStore() }
-  const main = startGatewayMain(SETTINGS, { ...deps, sharing: isInGroup ? sharing : undefined }, scope)
+  const durableHead =
+    dir === undefined
+      ? undefined
+      : await DurableHead.open({ disk: createDisk(dir), clock, log: silent, scope })
+  const main = startGatewayMain(
+    SETTINGS,
+    { ...deps, durableHead, sharing: isInGroup ? sharing : undefined },
+    scope,
+  )
 
   const startWorker = () => {
     const state = { isDeaf: false, messages: 0 }
@@ -105,3 +118,13 @@ for (const [kind, isInGroup] of [
     assert.deepEqual(count(), before)
   })
 }
+
+for (const isInGroup of [false, true])
+  test(`workers serve the restored head after a restart on an idle chain, ${isInGroup ? 'in a group' : 'standalone'}`, async () => {
+    using dir = mkdtempDisposableSync(join(tmpdir(), 'drover-'))
+
+    for (const run of ['first', 'second']) {
+      await using gateway = await openGateway({ isInGroup, dir: dir.path })
+      for (const worker of gateway.workers) assert.equal(await worker.head(), 105, `the ${run} run`)
+    }
+  })

@@ -5,7 +5,7 @@
 import { type DecidedHead, isNodeHead } from '#ethereum/chain/block/decided-head.ts'
 import { ChosenHead, type HeadChooser, type HeadDeps } from './chosen-head.ts'
 import { createFeedView } from './feed-view.ts'
-import { indexOf, switchesOf, withinFeed } from './leases/messages.ts'
+import { indexOf, switchesOf, withinFeed, withoutFeed } from './leases/messages.ts'
 import { objectionByNumbers } from './leases/succession.ts'
 import { FollowNode, type ReplicasView } from './machine/follow-node.ts'
 import { hasLostHead } from './machine/served-head.ts'
@@ -59,7 +59,9 @@ export function createStandaloneHead(nonce: number, deps: HeadDeps): HeadChooser
     // contain them.
     const restored = deps.durableHead?.restored(feed)
     if (restored) switches = switchesOf(restored)
-    const known = restored && withinFeed(restored)
+
+    // Drop the name of the feed, because workers take a head that has one for a group's.
+    const known = restored && withinFeed(withoutFeed(restored))
     current.finality.expect(known)
 
     const head = follow.first(known, replicas, true)

@@ -20,7 +20,7 @@ import type { HeadDeps } from './chosen-head.ts'
 import type { FeedInput, FeedViewDeps } from './feed-view.ts'
 import { bindTo, type GroupView, type Head } from './head.ts'
 import { nextAfter } from './leases/coordinator.ts'
-import { type GroupHead, indexOf, isLater, switchesOf } from './leases/messages.ts'
+import { type GroupHead, indexOf, isLater, switchesOf, withoutFeed } from './leases/messages.ts'
 import { createLocalHead } from './local-head.ts'
 import { replicasHead } from './machine/served-head.ts'
 import type { Entry } from './machine/streams.ts'
@@ -325,8 +325,4 @@ function feedOf(head: SharedHead): string {
 
 function withFeed(head: SharedHead): GroupHead {
   return { ...head, feed: feedOf(head) }
-}
-
-function withoutFeed({ feed: _feed, ...head }: GroupHead): DecidedHead {
-  return head
 }

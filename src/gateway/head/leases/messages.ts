@@ -53,6 +53,11 @@ export function withinFeed(head: DecidedHead): DecidedHead {
   return { ...head, position: feedPositionOf(head) }
 }
 
+/** Returns a head without the name of its feed, as a standalone gateway serves it. */
+export function withoutFeed({ feed: _feed, ...head }: GroupHead): DecidedHead {
+  return head
+}
+
 /**
  * Returns true if `a` is later than `b`. It compares the position, then the `step`, which orders the node
  * heads that follow one position, and then the block number, because a head can be corrected at the same
