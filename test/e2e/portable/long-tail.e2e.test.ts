@@ -15,12 +15,7 @@ import {
 } from '#test/bench/long-tail/bed.ts'
 import { SIZES } from '#test/bench/long-tail/model.ts'
 import { bodyAt, type Request } from '#test/bench/long-tail/requests.ts'
-import {
-  compareWithNode,
-  localShare,
-  sendTraffic,
-  sharesByKind,
-} from '#test/bench/long-tail/traffic.ts'
+import { compareWithNode, localShare, sendTraffic, sharesByKind } from '#test/bench/long-tail/traffic.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { sized } from '#test/support/size.ts'

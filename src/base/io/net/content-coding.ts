@@ -55,8 +55,8 @@ type HandlerResult = HttpResponse | HttpUpgrade
 const COMPRESSIBLE = /^(application\/(json|javascript)|image\/svg|text\/(?!event-stream))/
 /** The room in the queue that a request needs in order to start, as a share of the whole. */
 const START_SHARE = 1 / 64
-/** The response for a caller that has disconnected, which is never sent. */
-const DISCONNECTED = plain(503, 'client disconnected')
+/** The response for a caller that has disconnected, which is never sent. The status is nginx's for that. */
+const DISCONNECTED = plain(499, 'client disconnected')
 
 /** Wraps `handler` so that its responses are compressed according to the request's `Accept-Encoding`. */
 export function compressResponses(
