@@ -9,7 +9,7 @@ import { NATIVE_MODULES } from '#base/io/node/process/native-modules.ts'
 import { openRig } from '#test/e2e/cluster/rig.ts'
 import { UNCACHED } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
-import { rpcCall } from '#test/support/json-rpc.ts'
+import { result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { MARKER } from './crash-on-marker.ts'
@@ -57,7 +57,7 @@ test('a request crashes the addon only once', { ...needs('anvil'), ...HAS_ADDON 
   const { dir, gateway, replicas } = rig.cluster
   const [{ process: replica, url }] = replicas as [(typeof replicas)[number]]
 
-  const echo = (data: string) => rpcCall(url, 'eth_call', [{ to: IDENTITY, data: `0x${data}` }, 'latest'])
+  const echo = (data: string) => result(url, 'eth_call', [{ to: IDENTITY, data: `0x${data}` }, 'latest'])
   const restart = async (): Promise<void> => {
     await replica.stop()
     await replica.start()
