@@ -69,7 +69,7 @@ test('a gateway with several threads and a replica', needs('geth'), async (t) =>
   writeFileSync(files.keys, JSON.stringify(KEYS))
   const admin = `http://127.0.0.1:${await freePort()}`
   const gatewayOptions = [
-    ...['--processes', String(WORKERS), '--admin-port', new URL(admin).port, '--drain-delay', '1s'],
+    ...['--rpc-threads', String(WORKERS), '--admin-port', new URL(admin).port, '--drain-delay', '1s'],
     ...['--keys', files.keys, '--audit-log', files.audit, '--private-relays', relay.url],
     ...['--max-in-flight-per-caller', String(CALLER_SLOTS), '--max-in-flight', String(1.5 * CALLER_SLOTS)],
   ]
@@ -83,7 +83,7 @@ test('a gateway with several threads and a replica', needs('geth'), async (t) =>
 
   await t.test('does not share its port with a gateway that was started separately', async () => {
     const { code, output } = await DroverProcess.run(
-      ...gateway.args.slice(0, gateway.args.indexOf('--processes')),
+      ...gateway.args.slice(0, gateway.args.indexOf('--rpc-threads')),
     )
     assert.deepEqual([code, output.includes('net/port-in-use')], [1, true], output)
   })

@@ -286,7 +286,8 @@ test('the Helm chart', needs('kubernetes', 'etcd'), async (t) => {
     assert.deepEqual(await layout(), ['replica', 'replica'])
     const { template } = (await get('statefulset', 'one-drover-replica')).spec
     assert.ok(template.spec.volumes.some(({ name }: { name: string }) => name === 'keys'))
-    assert.deepEqual(parseYaml(template.metadata.annotations[CONFIG]).control.etcd.length, 2)
+    const { control, gateway } = parseYaml(template.metadata.annotations[CONFIG])
+    assert.deepEqual([control.etcd.length, gateway.rpcThreads], [2, undefined])
 
     await assert.rejects(apply('gateway.count=3'), FIXED)
     await apply('gateway.count=3,gateway.inReplicas=true')

@@ -103,8 +103,11 @@ Says where the gateways run: in `dedicated` pods, which then have these `values`
 {{- if .Values.replica.basePersistence }}
   {{- $_ := set $own.replica "baseDatadir" "/var/lib/drover-base" }}
 {{- end }}
-{{- /* Drover would otherwise count the cores of the Kubernetes node. Beside a replica, the larger number applies. */}}
-{{- $_ := set $own "gateway" (dict "adminHost" "0.0.0.0" "rpcThreads" (dig "gateway" "rpcThreads" 1 $config)) }}
+{{- $_ := set $own "gateway" (dict "adminHost" "0.0.0.0") }}
+{{- /* Drover would otherwise count the cores of the Kubernetes node. Beside a replica, this would replace that one's default. */}}
+{{- if (include "drover.gateways" . | fromYaml).dedicated }}
+  {{- $_ := set $own.gateway "rpcThreads" (dig "gateway" "rpcThreads" 1 $config) }}
+{{- end }}
 {{- if .Values.existingTlsSecret }}
   {{- $_ := set $own "tls" (dict "cert" "/run/secrets/tls/tls.crt" "key" "/run/secrets/tls/tls.key" "ca" "/run/secrets/tls/ca.crt") }}
 {{- end }}
