@@ -31,6 +31,7 @@ export type ChannelMailbox = Mailbox<ChannelMessage, ChannelMessage>
 export class Channel<Own extends Methods<Own>, Remote extends Methods<Remote> = NoMethods> {
   readonly #mailbox: ChannelMailbox
   readonly #transfers: Transfers<Own>
+  readonly #onBug: ((error: unknown) => void) | undefined
   readonly #handlers: Partial<Own> = {}
 
   /** The calls that await their reply, by id. */
@@ -41,9 +42,11 @@ export class Channel<Own extends Methods<Own>, Remote extends Methods<Remote> = 
   /** The reason with which the channel was closed. Undefined while it is open. */
   #closedBy: unknown
 
-  constructor(mailbox: ChannelMailbox, transfers: Transfers<Own> = {}) {
+  /** @param onBug gets a method's error that is no Fault. The call then has no reply, so this side must go on to exit. */
+  constructor(mailbox: ChannelMailbox, transfers: Transfers<Own> = {}, onBug?: (error: unknown) => void) {
     this.#mailbox = mailbox
     this.#transfers = transfers
+    this.#onBug = onBug
   }
 
   /** The number of calls that await their reply. */
@@ -118,7 +121,11 @@ export class Channel<Own extends Methods<Own>, Remote extends Methods<Remote> = 
       return
     }
 
-    const fail = (error: unknown): void => this.#mailbox.post({ id, error: serialize(error) })
+    const fail = (error: unknown): void => {
+      if (this.#onBug === undefined || error instanceof Fault)
+        this.#mailbox.post({ id, error: serialize(error) })
+      else this.#onBug(error)
+    }
     const succeed = (result: unknown): void =>
       this.#mailbox.post({ id, result }, this.#transfers[method as keyof Own]?.(result as never))
 

@@ -123,8 +123,10 @@ export async function startParts<Owner extends Methods<Owner>, Part extends Meth
 
 /** Runs a role's part in this RPC thread, until its owner stops it or has gone. */
 export function runRole(serve: ServeRole, port: MessagePort, shared: SharedByRoles): RunningRole {
-  const owner = new Channel<PartMethods, OwnerMethods>(createMailbox(port))
   const scope = openScope('role')
+  // Keep a method's bug in this thread. As a reply it would end the owner, and with it the whole process.
+  const onBug = (error: unknown): void => scope.spawn('serve the owner', () => Promise.reject(error))
+  const owner = new Channel<PartMethods, OwnerMethods>(createMailbox(port), {}, onBug)
   const stopped = Promise.withResolvers<void>()
   port.once('close', () => {
     owner.close()
