@@ -72,7 +72,7 @@ export interface RpcHandlerDeps {
   readonly condition?: () => string | undefined
   readonly health: Pick<Health, 'ready'>
   readonly shutdown: Shutdown
-  /** Returns the status, with the current totals of all processes of the gateway. */
+  /** Returns the status, with the current totals of all workers of the gateway. */
   readonly freshStatus: () => Promise<GatewayStatus>
   readonly tracer?: Tracer | undefined
 }

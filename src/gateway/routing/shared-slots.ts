@@ -1,6 +1,6 @@
 /**
  * Divides `--max-in-flight` and `--max-in-flight-per-caller` among a gateway's workers
- * (docs/reference/gateway-workers.md). A *slot* is the right to have one request in flight. Each worker can
+ * (docs/reference/gateway-processes.md). A *slot* is the right to have one request in flight. Each worker can
  * always use an equal share, without asking. At each heartbeat, the main thread grants a busy worker what
  * the others leave unused, so that a single connection can reach the whole limit.
  *

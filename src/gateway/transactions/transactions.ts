@@ -37,10 +37,7 @@ interface Deps {
   readonly clock: Clock
   readonly metrics: GatewayMetrics
   readonly stopping: AbortSignal
-  /**
-   * The tracker of accepted transactions that the gateway's processes share. Absent if it has only one
-   * process.
-   */
+  /** The tracker of accepted transactions that the gateway's workers share. Without it, this worker has its own. */
   readonly tracking?: Tracking | undefined
 }
 

@@ -1,6 +1,5 @@
 /**
- * Lock files that give one process exclusive use of a directory, or of a port that the operating system would
- * let several processes share.
+ * Lock files that give one process exclusive use of a directory.
  *
  * The lock file names the process that holds it. A lock is stale, and is taken over, if its PID no longer
  * exists or belongs to a process that started later, or if the machine has rebooted. A PID from another
