@@ -3,6 +3,7 @@ import { type MessagePort, workerData } from 'node:worker_threads'
 import { Channel } from '#base/io/channel.ts'
 import { createMailbox } from '#base/io/node/thread/mailbox.ts'
 import { assert } from '#base/lib/assert.ts'
+import { faultCode } from '#base/lib/fault.ts'
 import { runThread } from '#service/runtime/threads/worker-entry.ts'
 import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { type RunningRole, runRole, type ServeRole, type SharedByRoles } from '#service/serving/role.ts'
@@ -14,6 +15,12 @@ const LOADERS = {
 } satisfies Record<Role, () => Promise<ServeRole>>
 
 const { roles, control } = workerData as RpcThreadData
+
+// A read of a damaged store throws wherever it is, also in a timer. Its replica is being stopped by then
+// (`repair/damage-alarm.ts`), and the gateway must go on.
+process.on('uncaughtException', (error) => {
+  if (faultCode(error) !== 'store/damaged') throw error
+})
 
 await runThread('rpc', async ({ scope }) => {
   installPrebuiltWasm()
