@@ -2,9 +2,12 @@
  * Stops a replica at the read that finds a damaged store, so that no `catch` block or cache can turn the damage into a
  * result. Gateways and peers then fail over as after a crash.
  *
- * The thread that finds the damage raises an *alarm* in shared memory, and blocks. The main thread of the process then
- * ends the process or, if that also runs a gateway, the replica's threads. An RPC thread of such a process must go on
- * serving the gateway, so it disconnects all callers of the replica instead of blocking.
+ * The thread that finds the damage raises an *alarm* in shared memory, and blocks. The main thread then ends the process.
+ *
+ * A process that also runs a gateway must go on. An RPC thread there disconnects its callers of the replica instead of
+ * blocking. The main thread removes the replica from all RPC threads, and only then releases the blocked threads, which
+ * can commit nothing more, so that they stop. Terminating them is no option: lmdb deadlocks if a thread is terminated
+ * within a write transaction.
  */
 import { getEnvironmentData, isMainThread, setEnvironmentData } from 'node:worker_threads'
 import { Fault } from '#base/lib/fault.ts'
@@ -16,9 +19,10 @@ import { reportFatal } from '#service/runtime/output/fatal.ts'
 /** The key of the alarm in the environment data, which threads inherit from their parent. */
 const SHARED_KEY = 'drover.damage'
 const REASON_BYTES_MAX = 2_048
-/** The cell of `state` that the first thread to find damage sets, and the one for the length of its reason. */
+/** The cells of `state`: whether a thread has found damage, the length of its reason, and whether it may go on. */
 const IS_RAISED = 0
 const REASON_BYTES = 1
+const IS_RELEASED = 2
 
 export interface DamageAlarm {
   readonly state: Int32Array<SharedArrayBuffer>
@@ -30,18 +34,21 @@ let onDamage: ((reason: string) => void) | undefined
 
 export function createDamageAlarm(): DamageAlarm {
   return {
-    state: new Int32Array(new SharedArrayBuffer(8)),
+    state: new Int32Array(new SharedArrayBuffer(12)),
     reason: new Uint8Array(new SharedArrayBuffer(REASON_BYTES_MAX)),
   }
 }
 
-/** Resolves with the reason once a thread has raised the alarm, or with an empty one after `endWaitForDamage`. */
+/** Resolves with the reason once a thread has raised the alarm, or with an empty one after `release`. */
 export async function waitForDamage({ state, reason }: DamageAlarm): Promise<string> {
   await Atomics.waitAsync(state, REASON_BYTES, 0).value
   return Buffer.from(reason.subarray(0, Atomics.load(state, REASON_BYTES))).toString()
 }
 
-export function endWaitForDamage({ state }: DamageAlarm): void {
+/** Lets the reads that have found damage throw, now and later. Call it once the replica has no callers left. */
+export function release({ state }: DamageAlarm): void {
+  Atomics.store(state, IS_RELEASED, 1)
+  Atomics.notify(state, IS_RELEASED)
   Atomics.notify(state, REASON_BYTES)
 }
 
@@ -83,7 +90,14 @@ export function reportDamage(reason: string): void {
   if (isMainThread) return exit(reason)
 
   raise(alarm, reason)
-  for (;;) Atomics.wait(alarm.state, IS_RAISED, 1)
+  Atomics.wait(alarm.state, IS_RELEASED, 0)
+}
+
+/** @throws Fault store/damaged if any thread of this thread's replica has found damage */
+export function requireNoDamage(): void {
+  const alarm = getEnvironmentData(SHARED_KEY) as DamageAlarm | undefined
+  if (alarm !== undefined && Atomics.load(alarm.state, IS_RAISED) === 1)
+    throw new Fault('store/damaged', 'the replica is stopping, because one of its stores is damaged')
 }
 
 function raise({ state, reason: bytes }: DamageAlarm, reason: string): void {

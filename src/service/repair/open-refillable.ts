@@ -13,7 +13,7 @@ import { type Fault, faultCode } from '#base/lib/fault.ts'
 import { dataFile } from '#store/lmdb/data-file.ts'
 import { type LmdbKeyValue, type LmdbOptions, openLmdb } from '#store/lmdb/key-value.ts'
 import { markDamaged, setAsideIfDamaged } from '#store/lmdb/set-aside.ts'
-import { reportDamage } from './damage-alarm.ts'
+import { reportDamage, requireNoDamage } from './damage-alarm.ts'
 
 /**
  * Opens a store like `openLmdb`, and marks it if it turns out to be damaged.
@@ -33,7 +33,16 @@ export function openWatched(options: LmdbOptions, isDeferred = (): boolean => fa
 
   const kv = openLmdb({ ...options, onDamage })
   inode = inodeNow()
-  return kv
+  if (options.mode === 'reader') return kv
+
+  // Commit nothing once any store is damaged, because the change may rest on a read of it whose error was caught.
+  const write: LmdbKeyValue['write'] = (change, space) =>
+    kv.write((tx) => {
+      const result = change(tx)
+      requireNoDamage()
+      return result
+    }, space)
+  return { ...kv, write }
 }
 
 /** Opens a store like `openWatched`. A writer gets an empty store in place of one that is marked or cannot be opened. */

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
+import { once } from 'node:events'
 import fs, {
   existsSync,
   globSync,
@@ -13,6 +14,7 @@ import { syncBuiltinESMExports } from 'node:module'
 import { constants, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type TestContext } from 'node:test'
+import { Worker } from 'node:worker_threads'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { noopMeter } from '#sim/world/meter.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
@@ -39,7 +41,7 @@ import {
 } from '#store/lmdb/set-aside.ts'
 import { pageCache } from '#store/lmdb/page-loader.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
-import { createDamageAlarm, raiseOnDamage, waitForDamage } from './damage-alarm.ts'
+import { createDamageAlarm, raiseOnDamage, release, waitForDamage } from './damage-alarm.ts'
 import { openRefillable, openWatched } from './open-refillable.ts'
 import { startRepair, storesIn } from './repair.ts'
 import { type Pass, repeatPasses } from './scrub-schedule.ts'
@@ -363,6 +365,30 @@ test('after raiseOnDamage, callers are cut off before the read throws, and the a
     () => damaged.aborted,
   )
   assert.match(await waitForDamage(alarm), /does not match its checksum/)
+})
+
+test('a thread that has found damage goes on once it is released, but commits nothing', async (t) => {
+  const path = await fill(newDirectory(t))
+  flipBit(path, 'logs')
+  const script = join(path, 'write.mjs')
+  writeFileSync(
+    script,
+    `import { parentPort, workerData } from 'node:worker_threads'
+    import { blockOnDamage } from '${import.meta.resolve('./damage-alarm.ts')}'
+    import { openWatched } from '${import.meta.resolve('./open-refillable.ts')}'
+    blockOnDamage(workerData)
+    const open = (path) => openWatched({ path, mode: 'writer', durable: true })
+    const [damaged, intact] = [import.meta.dirname, import.meta.dirname + '/intact'].map(open)
+    const change = () => { try { damaged.read().get('logs', Uint8Array.of(0)) } catch {} }
+    try { intact.write(change) } catch (error) { parentPort.postMessage(error.code) }`,
+  )
+  const alarm = createDamageAlarm()
+  const worker = new Worker(script, { workerData: alarm })
+  const outcome = Promise.all([once(worker, 'message'), once(worker, 'exit')])
+
+  await waitForDamage(alarm)
+  release(alarm)
+  assert.deepEqual(await outcome, [['store/damaged'], [0]])
 })
 
 test('a wrong store is replaced, but its replacement only once that has been verified', async (t) => {

@@ -3,7 +3,7 @@
  * other replicas or the node.
  *
  * The replica's main thread is a worker thread (`workers/replica-main.ts`), which starts the applier and the other threads as
- * its children. So nothing that it does can block the gateway's main thread, which holds the lease, and terminating it
+ * its children. So nothing that it does can block the gateway's main thread, which holds the lease, and stopping it
  * ends them all. Only the RPC threads belong to both roles.
  */
 import { MessageChannel } from 'node:worker_threads'
@@ -12,7 +12,7 @@ import { createProcessMailbox } from '#base/io/node/process/mailbox.ts'
 import { createMailbox } from '#base/io/node/thread/mailbox.ts'
 import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
 import { RestartPolicy } from '#base/lib/restart-policy.ts'
-import { createDamageAlarm, endWaitForDamage, waitForDamage } from '#service/repair/damage-alarm.ts'
+import { createDamageAlarm, release, waitForDamage } from '#service/repair/damage-alarm.ts'
 import { credentialVariables } from '#service/runtime/credentials/accepted-credentials.ts'
 import type { Runtime } from '#service/runtime/runtime.ts'
 import type { JobReporterMethods } from '#service/runtime/telemetry/failing-jobs.ts'
@@ -126,20 +126,22 @@ export class LocalReplica {
     const run: Run = { thread, channel: new Channel(createMailbox(port1)), isServing: false }
     this.#run = run
     using stack = new DisposableStack()
-    stack.defer(() => endWaitForDamage(damageAlarm))
     this.#serve(run, stack)
 
-    // A thread that has found damage is blocked, so terminate the replica instead of waiting for it.
     const damaged = waitForDamage(damageAlarm).then((reason) => new Fault('store/damaged', reason))
-    void damaged.then(() => thread.kill())
     const error: unknown = await Promise.race([damaged, thread.stopped.catch((failure: unknown) => failure)])
     run.isServing = false
+    run.channel.close()
     if (error !== undefined) onFailure(error)
 
+    // Release the threads that have found damage only once no caller can get a result from them.
+    await threads.removeRole('replica')
+    release(damageAlarm)
+    thread.stop()
+
     const timer = clock.after(STOP_MS, () => thread.kill())
-    await Promise.all([thread.exited, threads.removeRole('replica')])
+    await thread.exited
     timer.cancel()
-    run.channel.close()
     this.#run = undefined
     return error
   }

@@ -30,11 +30,17 @@ export interface ReplicaMainMethods extends JobReporterMethods {
   drain(noticeMs: number): Promise<void>
 }
 
+/** How long an open socket or timer may delay the thread's exit. */
+const LINGER_MS = 200
+
 const data = workerData as ReplicaMainData
 
 await runThread('replica', async ({ scope }) => {
   blockOnDamage(data.damageAlarm)
   separateJobs()
+  // Stop in order even after a bug, because this thread's exit would terminate the applier, perhaps within a commit.
+  process.on('uncaughtException', (error) => scope.spawn('replica', () => Promise.reject(error)))
+
   const host = new Channel<ReplicaMainMethods, HostMethods>(createMailbox(data.host))
   scope.defer(() => data.host.close())
   host.serve({ recordJob: (result) => recordJob(...result) })
@@ -59,3 +65,6 @@ await runThread('replica', async ({ scope }) => {
     host.notify('serving', undefined)
   })
 })
+
+// The replica's other threads have exited by now. Do not wait for what a failed start has left open.
+setTimeout(() => process.exit(), LINGER_MS).unref()
