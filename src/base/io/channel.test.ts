@@ -16,7 +16,8 @@ function connect() {
     new Channel<Echo, Echo>(
       {
         ...mailbox,
-        post: (message, transfer = []) => mailbox.post(structuredClone(message, { transfer: [...transfer] })),
+        post: (message, transfer = []) =>
+          mailbox.post(structuredClone(message, { transfer: transfer as ArrayBuffer[] })),
       },
       { bytes: ({ buffer }) => [buffer] },
     )
