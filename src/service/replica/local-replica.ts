@@ -14,6 +14,7 @@ import { Fault, faultCode, messageOf } from '#base/lib/fault.ts'
 import { RestartPolicy } from '#base/lib/restart-policy.ts'
 import { createDamageAlarm, release, waitForDamage } from '#service/repair/damage-alarm.ts'
 import { credentialVariables } from '#service/runtime/credentials/accepted-credentials.ts'
+import { updateSupervisor } from '#service/runtime/lifecycle/service.ts'
 import type { Runtime } from '#service/runtime/runtime.ts'
 import type { JobReporterMethods } from '#service/runtime/telemetry/failing-jobs.ts'
 import { openThread, type Thread } from '#service/runtime/threads/worker.ts'
@@ -24,7 +25,7 @@ import type { HostMethods, ReplicaMainData, ReplicaMainMethods } from './workers
 
 const ENTRY = new URL('./workers/replica-main.ts', import.meta.url)
 /** The first pause is long enough for `drover drain` to notice that the replica has stopped. */
-const RESTART = { minMs: 500, maxMs: 30_000, stableMs: 10_000 }
+const RESTART = { minMs: 500, maxMs: 30_000, stableMs: 60_000 }
 /** Matches the faults that mean wrong options if they occur before the ports have opened for the first time. */
 const WRONG_OPTIONS = /^(options|net|handshake)\//
 
@@ -39,6 +40,7 @@ interface Run {
   readonly thread: Thread
   readonly channel: Channel<HostMethods, ReplicaMainMethods>
   isServing: boolean
+  urls?: ReplicaUrls
 }
 
 export class LocalReplica {
@@ -85,6 +87,7 @@ export class LocalReplica {
       const error = await this.#runOnce((failure) => {
         if (!this.#hasOpened && WRONG_OPTIONS.test(faultCode(failure) ?? '')) throw failure
         this.#open(undefined)
+        updateSupervisor({ replica: null })
         onState(failure)
       })
 
@@ -156,13 +159,17 @@ export class LocalReplica {
     }
 
     channel.serve({
-      opened: (urls) => this.#open(urls),
+      opened: (urls) => {
+        run.urls = urls
+        this.#open(urls)
+      },
       connect: () =>
         threads
           .forRole('replica')
           .connect((index, port) => channel.notify('addRpcThread', { index, port }, [port])),
       serving: () => {
         run.isServing = true
+        updateSupervisor({ replica: run.urls })
         onState(undefined)
         try {
           stack.defer(listenForDrain(this.#invocation.values.dataPath, drainAndStop, log))

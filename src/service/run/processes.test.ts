@@ -113,7 +113,7 @@ test('Processes stops every process when it is closed during a change that waits
   )
 })
 
-/** Takes the place of a gateway's program. It is ready, but its replica is not if that has `--unready`. */
+/** Takes the place of a gateway's program. It is ready, but its replica is not if that has `--unready` or `--crash`. */
 const GATEWAY_WITH_REPLICA = `
   const isUnready = process.argv.lastIndexOf('--unready') > process.argv.indexOf('--')
   const server = process.getBuiltinModule('http').createServer(({ url }, response) =>
@@ -121,38 +121,40 @@ const GATEWAY_WITH_REPLICA = `
   server.listen(0, '127.0.0.1', () => {
     const http = 'http://127.0.0.1:' + server.address().port
     process.send({ kind: 'ready', http, replica: { http: http + '/replica' } })
+    if (process.argv.includes('--crash')) process.send({ kind: 'update', fields: { replica: null } })
   })
   process.on('disconnect', () => process.exit())
   await new Promise(() => {})`
 
-test('a reload does not stop the last ready replica, although the gateways beside the others are ready', async (t) => {
-  const preload = `--import=data:text/javascript;base64,${btoa(GATEWAY_WITH_REPLICA)}`
-  t.mock.property(process, 'env', { ...process.env, NODE_OPTIONS: preload })
-  const processes = new Processes({ log: silent, args: [], hooks: () => ({ onLine() {} }) })
-  t.after(() => processes.close('SIGKILL'))
+for (const flaw of ['--unready', '--crash'])
+  test(`a reload keeps the last ready replica after ${flaw}, although every gateway is ready`, async (t) => {
+    const preload = `--import=data:text/javascript;base64,${btoa(GATEWAY_WITH_REPLICA)}`
+    t.mock.property(process, 'env', { ...process.env, NODE_OPTIONS: preload })
+    const processes = new Processes({ log: silent, args: [], hooks: () => ({ onLine() {} }) })
+    t.after(() => processes.close('SIGKILL'))
 
-  const file = parseClusterFile(FILE, { path: '/etc/drover/drover.yaml', environment: {} })
-  const reload = (...args: string[]) => {
-    const own =
-      file.machines[0]?.processes.filter(({ role }) => role === 'gateway' || role === 'replica') ?? []
-    const all = ['a', 'b'].flatMap((machine) =>
-      own.map((one) => ({ ...one, machine, options: {}, args: one.role === 'replica' ? args : [] })),
+    const file = parseClusterFile(FILE, { path: '/etc/drover/drover.yaml', environment: {} })
+    const reload = (...args: string[]) => {
+      const own =
+        file.machines[0]?.processes.filter(({ role }) => role === 'gateway' || role === 'replica') ?? []
+      const all = ['a', 'b'].flatMap((machine) =>
+        own.map((one) => ({ ...one, machine, options: {}, args: one.role === 'replica' ? args : [] })),
+      )
+      return processes.change(combineRoles(all), file)
+    }
+    const untilReady = () => Promise.all(processes.running.map(({ child }) => child.ready))
+
+    await reload()
+    await untilReady()
+    const before = processes.running
+    void reload(flaw)
+    await waitFor('a replacement', 30_000, () => processes.running.find((one) => !before.includes(one)))
+    await untilReady()
+
+    // A ready replacement would count after 2 s.
+    await sleep(3_000)
+    assert.deepEqual(
+      before.map(({ child }) => child.isRunning()),
+      [false, true],
     )
-    return processes.change(combineRoles(all), file)
-  }
-  const untilReady = () => Promise.all(processes.running.map(({ child }) => child.ready))
-
-  await reload()
-  await untilReady()
-  const before = processes.running
-  void reload('--unready')
-  await waitFor('a replacement', 30_000, () => processes.running.find((one) => !before.includes(one)))
-  await untilReady()
-
-  // A ready replacement would count after 2 s.
-  await sleep(3_000)
-  assert.deepEqual(
-    before.map(({ child }) => child.isRunning()),
-    [false, true],
-  )
-})
+  })

@@ -18,11 +18,11 @@ const CHECKS: Partial<Record<Process['role'], readonly (readonly [path: string, 
   gateway: [['/ready', 'ready']],
 }
 
-/** The URLs in a process's "ready" message. A gateway's includes those of its replica, once that has its ports. */
+/** The URLs in a process's "ready" message. A gateway's includes those of its replica, unless that is down. */
 interface Urls {
   readonly http?: string
   readonly admin?: string
-  readonly replica?: Urls
+  readonly replica?: Urls | null
 }
 
 /** One role of a process, whose readiness is polled. */
@@ -82,7 +82,7 @@ async function probe({ role, child, isInGateway }: Watched): Promise<Readiness> 
   if (state.kind !== 'ready') return state.kind
 
   const urls = isInGateway ? (state as Urls).replica : (state as Urls)
-  if (urls === undefined) return 'failing'
+  if (!urls) return 'failing'
 
   // Skip a gateway that has only an HTTPS port, because its certificate does not name the address that it listens on.
   const { http, admin: url = http } = urls

@@ -63,7 +63,6 @@ export function startOwnGateway(
   const gateway = startGatewayWorker(
     {
       ...options,
-      processes: 1,
       lenientParams: false,
       replicas: [],
       masters: [],

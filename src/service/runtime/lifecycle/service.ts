@@ -105,6 +105,11 @@ function watchForStop(onHangup: (() => void) | undefined): Promise<string> {
   return stop.promise
 }
 
+/** Changes fields of the "ready" message that the supervisor has of this process. */
+export function updateSupervisor(fields: Readonly<Record<string, unknown>>): void {
+  notifySupervisor({ kind: 'update', fields })
+}
+
 /** Sends a message to the supervisor, if there is one. Errors are ignored, because `disconnect` reports its exit. */
 function notifySupervisor(message: object): void {
   process.send?.(message, undefined, undefined, () => {})

@@ -213,13 +213,15 @@ class SupervisedChild {
    * all others are for the mailbox.
    */
   #onMessage(run: Run, message: unknown): void {
-    const { kind, code } = message as { kind?: unknown; code?: string }
+    const { kind, code, fields } = message as { kind?: unknown; code?: string; fields?: object }
     if (kind === 'failed') {
       run.failedWith = code === undefined ? undefined : toFaultCode(code)
     } else if (kind === 'ready') {
       this.#run.isReady = true
       this.state = message as ChildState
       this.#ready.resolve(message)
+    } else if (kind === 'update') {
+      this.state = { ...this.state, ...fields }
     } else if (kind === undefined) {
       this.#messageHandler(message as ChannelMessage)
     }
