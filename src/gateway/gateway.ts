@@ -5,7 +5,7 @@
  *
  * The path of a block: a replica reports it in its periodic status message (`track-head.ts`). In the main thread,
  * `head/standalone-head.ts` decides whether to serve it, or `group/gateway-group.ts` does if several gateways share a
- * head. A worker reads it from shared memory (`head/worker-head.ts`), and `newHeads` below then notifies the other parts.
+ * head. A worker reads it from shared memory (`threads/worker-head.ts`), and `newHeads` below then notifies the other parts.
  *
  * The path of a request: it arrives at a port that `src/service/gateway/ports.ts` has opened, `auth/guard.ts`
  * checks its API key, `request/rpc-handler.ts` admits it, and `request/dispatcher.ts` splits it into calls. A

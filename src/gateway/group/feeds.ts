@@ -20,7 +20,7 @@ import {
 import { type Entry, holdersOf, partOf } from '#gateway/head/machine/streams.ts'
 import { createFeedView, type FeedInput, type FeedView, type FeedViewDeps } from '#gateway/head/feed-view.ts'
 import type { ServableFeed } from './codec.ts'
-import type { FeedSummary } from './status.ts'
+import type { FeedSummary } from '#gateway/head/group-status.ts'
 import type { HeadDeps } from '#gateway/head/chosen-head.ts'
 import { FollowNode, type ReplicasView } from '#gateway/head/machine/follow-node.ts'
 

@@ -41,7 +41,7 @@ import {
 } from '#gateway/head/leases/messages.ts'
 import type { FeedInput } from '#gateway/head/feed-view.ts'
 import { ChosenHead, type HeadChooser, type HeadDeps } from '#gateway/head/chosen-head.ts'
-import type { HeadState, SharedHead } from '#gateway/head/worker-messages.ts'
+import type { HeadState, SharedHead } from '#gateway/head/head-state.ts'
 import type { UsageReply, UsageReport } from '#gateway/rate-limit/group-limits.ts'
 import { type HardStateFile, randomIncarnation } from './hard-state.ts'
 import { LeaderElection } from './leader-election.ts'
@@ -53,7 +53,7 @@ import { type ConnectionEvents, GroupConnections, type GroupConnectionsDeps } fr
 import type { GroupSettings } from './options.ts'
 import { ReadLease } from './read-lease.ts'
 import { shortenId } from './short-id.ts'
-import type { GroupStatus } from './status.ts'
+import type { GroupStatus } from '#gateway/head/group-status.ts'
 import type { Pace } from '#cluster/link/codec/link.ts'
 
 /** The longest `--id` that is used unchanged in the group's messages. */

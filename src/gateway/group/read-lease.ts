@@ -23,7 +23,7 @@ import {
   type ToCoordinator,
   type ToHolder,
 } from '#gateway/head/leases/messages.ts'
-import type { SharedLease } from '#gateway/head/worker-messages.ts'
+import type { SharedLease } from '#gateway/head/head-state.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { LeaseTimings } from './options.ts'
 

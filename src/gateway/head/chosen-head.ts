@@ -13,7 +13,7 @@ import { FinalityCheck, type FinalityCheckDeps } from './finality-check.ts'
 import type { HeadTracker } from './head.ts'
 import type { FollowNode, FollowPolicy, NodesView, ReplicasView } from './machine/follow-node.ts'
 import { type Entry, groupsOf } from './machine/streams.ts'
-import type { HeadState } from './worker-messages.ts'
+import type { HeadState } from './head-state.ts'
 
 /** Chooses the served head. */
 export interface HeadChooser extends HeadTracker {

@@ -1,7 +1,7 @@
 /**
  * The served head, and the *binding* of requests to it, which makes it the `latest` of all their calls. A gateway's
  * main thread chooses the head (`chosen-head.ts`), and its workers use it through the interfaces here
- * (`worker-head.ts`).
+ * (`threads/worker-head.ts`).
  *
  * The *holders* of a head are the replica *streams* that can serve it. A replica has one stream for each RPC
  * thread. A *head move* lists the blocks that one new head on the feed removes and adds.
@@ -9,7 +9,7 @@
 import type { DecidedHead } from '#ethereum/chain/block/decided-head.ts'
 import type { Burst } from '#ethereum/chain/block/head-context.ts'
 import type { HeadMove } from '#ethereum/chain/block/head-move.ts'
-import type { GroupStatus } from '#gateway/group/status.ts'
+import type { GroupStatus } from './group-status.ts'
 import type { FeedInput } from './feed-view.ts'
 import type { GroupHead } from './leases/messages.ts'
 import type { Outages } from './outages.ts'

@@ -8,6 +8,7 @@ import { mergeReports, REPORT_INTERVAL_MS, type UsageReport } from './group-limi
 /** The shortest time between two merged reports. It lets every report of a sole worker pass at once. */
 const INTERVAL_MS_MIN = 0.8 * REPORT_INTERVAL_MS
 
+/** Collects the workers' reports, and sends one for the whole gateway. */
 export class UsageRelay {
   readonly #clock: Clock
   readonly #send: (report: UsageReport) => void

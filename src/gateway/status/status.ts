@@ -17,7 +17,7 @@ import type {
   UntrustedRules,
 } from '#cluster/link/codec/master-status.ts'
 import { feedPositionOf } from '#gateway/head/leases/messages.ts'
-import type { GroupStatus } from '#gateway/group/status.ts'
+import type { GroupStatus } from '#gateway/head/group-status.ts'
 import { masterStatus } from '#gateway/forward/master-selector.ts'
 import type { Identity, LinksView } from '#gateway/routing/links.ts'
 import type { SyncStatus } from '#ethereum/rpc/methods/sync-status.ts'

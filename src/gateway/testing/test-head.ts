@@ -1,10 +1,10 @@
 /** A gateway's head without links: a main thread's and a worker's view, to which a test gives the same statuses. */
 import { createPrng } from '#base/lib/prng.ts'
 import type { HeadChooser, HeadDeps } from '#gateway/head/chosen-head.ts'
-import { Publisher } from '#gateway/head/publisher.ts'
+import { Publisher } from '#gateway/threads/publisher.ts'
 import { createStandaloneHead } from '#gateway/head/standalone-head.ts'
-import { WorkerHead } from '#gateway/head/worker-head.ts'
-import type { SharedState } from '#gateway/head/worker-messages.ts'
+import { WorkerHead } from '#gateway/threads/worker-head.ts'
+import type { SharedState } from '#gateway/threads/worker-messages.ts'
 
 /**
  * Creates the head of a standalone gateway, as its worker sees it. The worker's `take` also reaches the main

@@ -1,7 +1,7 @@
 /** The calls between a gateway's main thread (`main-thread.ts`) and its workers (`rpc-role.ts`). */
 import type { MessagePort } from 'node:worker_threads'
 import type { ConnectionCount, ConnectionMethods } from '#service/serving/shared-ports.ts'
-import type { ToMain, ToWorker } from '#gateway/head/worker-messages.ts'
+import type { ToMain, ToWorker } from '#gateway/threads/worker-messages.ts'
 import type { GatewayValues } from '#service/options/roles/gateway.ts'
 import type { ApiKeys } from '#cluster/control/client/api-keys.ts'
 import type { Claim, ClaimReply, Spending } from '#gateway/auth/shared-limits.ts'

@@ -12,6 +12,7 @@ const WORD_BYTES = Int32Array.BYTES_PER_ELEMENT
 /** The index of the sequence number. Two copies follow it, each with its length in bytes and then its JSON. */
 const SEQUENCE = 0
 
+/** Allocates the memory, and writes values to it as JSON. */
 export class SeqlockWriter<T> {
   /** The memory to pass to each `SeqlockReader`. */
   readonly memory: SharedArrayBuffer
@@ -51,6 +52,7 @@ export class SeqlockWriter<T> {
   }
 }
 
+/** Reads the values of a `SeqlockWriter`, in any thread. */
 export class SeqlockReader<T> {
   readonly #words: Int32Array
   #sequence: number | undefined

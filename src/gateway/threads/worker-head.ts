@@ -1,6 +1,6 @@
 /**
  * The served head in a gateway's worker. The main thread chooses that head, and publishes it in shared memory with
- * its read lease. A worker reads the memory for each request (rules W1 to W3 in `leases/README.md`), so no head
+ * its read lease. A worker reads the memory for each request (rules W1 to W3 in `head/leases/README.md`), so no head
  * switch waits for it, however busy it is.
  *
  * The worker finds the *holders* of a head by itself, from the statuses on its own links. It may read a head before
@@ -13,21 +13,22 @@ import { type DecidedHead, isNodeHead, sameHead } from '#ethereum/chain/block/de
 import type { Burst } from '#ethereum/chain/block/head-context.ts'
 import type { HeadMove } from '#ethereum/chain/block/head-move.ts'
 import { Feeds } from '#gateway/group/feeds.ts'
-import type { GroupStatus } from '#gateway/group/status.ts'
+import type { GroupStatus } from '#gateway/head/group-status.ts'
 import { leaseTimings } from '#gateway/group/options.ts'
 import { hasClockJumped } from '#gateway/group/read-lease.ts'
-import type { HeadDeps } from './chosen-head.ts'
-import type { FeedInput, FeedViewDeps } from './feed-view.ts'
-import { bindTo, type GroupView, type Head } from './head.ts'
-import { nextAfter } from './leases/coordinator.ts'
-import { type GroupHead, indexOf, isLater, switchesOf, withoutFeed } from './leases/messages.ts'
-import { createLocalHead } from './local-head.ts'
-import { replicasHead } from './machine/served-head.ts'
-import type { Entry } from './machine/streams.ts'
-import { Outages } from './outages.ts'
+import type { HeadDeps } from '#gateway/head/chosen-head.ts'
+import type { FeedInput, FeedViewDeps } from '#gateway/head/feed-view.ts'
+import { bindTo, type GroupView, type Head } from '#gateway/head/head.ts'
+import { nextAfter } from '#gateway/head/leases/coordinator.ts'
+import { type GroupHead, indexOf, isLater, switchesOf, withoutFeed } from '#gateway/head/leases/messages.ts'
+import { createLocalHead } from '#gateway/head/local-head.ts'
+import { replicasHead } from '#gateway/head/machine/served-head.ts'
+import type { Entry } from '#gateway/head/machine/streams.ts'
+import { Outages } from '#gateway/head/outages.ts'
 import { SeqlockReader } from './seqlock.ts'
-import { createWaitQueue, type WaitQueue } from './waits.ts'
-import type { GroupState, MainPort, SharedHead, SharedLease, SharedState } from './worker-messages.ts'
+import { createWaitQueue, type WaitQueue } from '#gateway/head/waits.ts'
+import type { GroupState, SharedHead, SharedLease } from '#gateway/head/head-state.ts'
+import type { MainPort, SharedState } from './worker-messages.ts'
 
 /** The name under which a standalone gateway tracks its only feed. */
 const ONLY_FEED = ''
@@ -44,6 +45,7 @@ export interface WorkerHeadDeps extends FeedViewDeps, Pick<HeadDeps, 'followNode
   readonly learn: (move: HeadMove) => void
 }
 
+/** Binds a worker's requests to the head in shared memory, and tracks the replicas that have it. */
 export class WorkerHead implements Head {
   readonly wait: WaitQueue['wait']
   readonly watch: WaitQueue['watch']

@@ -2,7 +2,7 @@
  * Publishes the state of a gateway's main thread in shared memory, and wakes the workers that must act on it. A
  * renewed lease wakes only those that wait for one, so an idle worker sleeps from one head to the next.
  */
-import type { HeadChooser } from './chosen-head.ts'
+import type { HeadChooser } from '#gateway/head/chosen-head.ts'
 import { SeqlockWriter } from './seqlock.ts'
 import type { SharedState, WorkerPort } from './worker-messages.ts'
 
@@ -16,6 +16,7 @@ interface Source extends Pick<HeadChooser, 'requestLease'> {
   state(): SharedState
 }
 
+/** Writes the shared memory of one gateway. Only its main thread has one. */
 export class Publisher {
   readonly memory: SharedArrayBuffer
   /** The workers to wake. */
