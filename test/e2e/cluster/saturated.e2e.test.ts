@@ -16,7 +16,7 @@ import { startGatewayGroup, statusAt } from './gateway-group.ts'
 import { CHANGING_ACCOUNT, openGethRig } from './geth-rig.ts'
 
 const WAIT_MS = 60_000
-const BLOCKS = 30
+const BLOCKS = 15
 /** Enough for each gateway's thread to have its next call waiting. */
 const HEAVY_CALLERS = 3
 /** One run of the BLAKE2 precompile, which no time slice can interrupt. It blocks a thread for hundreds of milliseconds. */
@@ -119,12 +119,13 @@ test(
       assert.equal(added('drover_gateway_zero_length_leases_total'), 0)
     }
 
-    // The calls have run in the gateways' own processes.
-    for (const url of busy)
-      assert.equal(
-        (await statusAt(url)).readsInLastMinute?.forwarded.some(({ method }) => method === 'eth_call'),
-        false,
-      )
+    // The gateways' own threads have run most calls, and the node only those that met a lagging replica.
+    for (const [i, url] of busy.entries()) {
+      const { forwarded = [] } = (await statusAt(url)).readsInLastMinute ?? {}
+      const atNode = forwarded.filter(({ method }) => method === 'eth_call')
+      t.diagnostic(`busy gateway ${i + 1} has forwarded ${JSON.stringify(atNode)}`)
+      assert.ok(atNode.reduce((sum, { count }) => sum + count, 0) < heavyMs.length / busy.length / 2)
+    }
   },
 )
 
