@@ -63,6 +63,7 @@ export function startOwnGateway(
   const gateway = startGatewayWorker(
     {
       ...options,
+      processes: 1,
       lenientParams: false,
       replicas: [],
       masters: [],
