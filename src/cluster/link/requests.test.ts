@@ -87,7 +87,7 @@ test("PendingRequests queues a burst for a master, and lets a transaction and an
       { body: new Uint8Array(1), deadlineMs: 1_000, isTransaction },
       { signal: new AbortController().signal, callerKey },
     )
-  const burst = Array.from({ length: 1_100 }, () => send(1))
+  const burst = Array.from({ length: 1_100 }, async () => send(1))
   const inFlight = requests.count()
   const others = [send(1, true), send(2)]
   assert.equal(requests.count(), inFlight + others.length)

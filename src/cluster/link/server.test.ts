@@ -106,7 +106,7 @@ test("a master's link server serves requests without a head and rejects those wi
   const caller = new AbortController()
   const block = { number: 1, hash: `0x${'1'.repeat(64)}` as BlockHash }
   const head = { position: 1, head: block, safe: block, finalized: block }
-  const pending = [{}, { head }].map((more) =>
+  const pending = [{}, { head }].map(async (more) =>
     opened.request({ ...more, body: utf8('{}'), deadlineMs: 100 }, caller),
   )
   await clock.advance(10)

@@ -71,8 +71,8 @@ export function inProcessReader(
  */
 function mailboxPair<A, B>(mayPass: () => boolean): [Mailbox<A, B>, Mailbox<B, A>] {
   const handlers: [(message: B) => void, (message: A) => void] = [() => {}, () => {}]
-  const send = <T>(message: T, transfer: readonly ArrayBuffer[] | undefined, to: (copy: T) => void): void => {
-    const copy = structuredClone(message, { transfer: [...(transfer ?? [])] })
+  const send = <T>(message: T, transfer: readonly object[] | undefined, to: (copy: T) => void): void => {
+    const copy = structuredClone(message, { transfer: [...(transfer ?? [])] as ArrayBuffer[] })
     void Promise.resolve().then(() => to(copy))
   }
 
