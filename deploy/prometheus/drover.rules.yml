@@ -230,7 +230,7 @@ groups:
             {{- if eq $labels.code "gateway/one-replica" }}drover status shows the state of the others.{{ end }}
             {{- if eq $labels.code "gateway/no-head" }}Get one replica ready, or wait until the node has synced; /ready gives the reason.{{ end }}
             {{- if eq $labels.code "maintenance/too-few-nodes" }}Start the other nodes or end the maintenance; drover maintain --status shows each node.{{ end }}
-            {{- if eq $labels.code "evm/sandboxed" }}Report the crash; to run natively again, restart a day after it, or delete addon-crash in the data directory first.{{ end }}
+            {{- if eq $labels.code "evm/sandboxed" }}Report the crash; to run natively again, restart the whole process a day after it, or after deleting addon-crash in that member's own data directory.{{ end }}
             {{- if eq $labels.code "gateway/no-full-state" }}Start a replica that has it, or wait until one has restored or copied it. If all replicas are meant to be on-demand, restart the gateways.{{ end }}
           runbook: docs/reference/runbooks.md#droverredundancylow
       - alert: DroverMemberBehind

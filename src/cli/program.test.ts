@@ -114,6 +114,7 @@ test('version, --version and -V print the release and its commit', async () => {
 
 test('--help after -- belongs to the other program', async () => {
   assert.equal(await helpOrVersion(['maintain', '--', 'geth', '--help'], registry), undefined)
+  assert.equal(await output('gateway --port 1 -- replica --help'), await output('replica --help'))
 })
 
 test('a mistyped command gets a suggestion, whatever follows it', () => {

@@ -50,8 +50,11 @@ export async function helpOrVersion(
 ): Promise<string | undefined> {
   if (['version', '--version', '-V'].includes(argv[0] ?? '')) return `drover ${ownBuild(describeCommit)}\n`
 
-  // Ignore the arguments after `--`, which belong to another program.
+  // The arguments after `--` belong to another program, or to a gateway's replica.
   const own = argv.includes('--') ? argv.slice(0, argv.indexOf('--')) : argv
+  const other = argv.slice(own.length + 1)
+  if (own[0] === 'gateway' && other.some((word) => HELP_FLAGS.includes(word)))
+    return helpOrVersion(other, registry)
   const all = own.includes('--help-all')
 
   // Remove every way of asking for help: the flags, `drover help COMMAND` and `drover GROUP help`.

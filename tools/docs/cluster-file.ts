@@ -81,7 +81,7 @@ export function renderListeners(): string {
 | ${master.port.default} | master \`--port\` | \`/metrics\`, \`/ready\`, and operators' requests such as \`/maintenance\` | the cluster secret, for operators' requests | the machine's \`address\` |
 | ${dashboard.port.default} | dashboard \`--port\` | the dashboard | a token, with HTTPS | that address if it has a token |
 
-Each process also has one *internal port*, \`--listen\`, for all other processes of the cluster. It requires the cluster
+Each role also has one *internal port*, \`--listen\`, for all other members of the cluster. It requires the cluster
 secret, and is encrypted with [the TLS options](../operations/security.md). With a cluster file it
 listens on the machine's \`address\`. Without one, a gateway or dashboard takes any free port.
 

@@ -260,7 +260,7 @@ export const CONDITIONS = {
     message: 'the EVM runs in WebAssembly after a crash: results are the same, but calls cost more',
     resolved: 'the EVM runs natively',
     remedy:
-      'report the crash; to run natively again, restart a day after it, or delete addon-crash in the data directory first',
+      "report the crash; to run natively again, restart the whole process a day after it, or after deleting addon-crash in that member's own data directory",
     ready: 'ready',
     level: 'warn',
   },

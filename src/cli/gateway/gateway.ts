@@ -90,6 +90,8 @@ async function invokeReplica(
   { args, registry }: { readonly args: readonly string[]; readonly registry: Registry },
 ): Promise<ReplicaInvocation | undefined> {
   const [role, ...own] = operands
+  if (args.at(-1) === '--')
+    throw new Fault('options/missing', '-- must be followed by replica and its options')
   if (role === undefined) return undefined
 
   // Require the `--`, because without it the replica's flags would have been parsed as the gateway's.
@@ -97,7 +99,7 @@ async function invokeReplica(
   if (role !== 'replica' || gatewayArgs.pop() !== '--')
     throw new Fault(
       'options/unknown',
-      `unexpected argument '${redactArgument(role)}'; see drover gateway --help`,
+      `unexpected argument '${redactArgument(role)}'; to run a replica too, append -- replica and its options`,
     )
 
   const { replicaCommandOptions: options } = await import('#service/options/roles/replica.ts')

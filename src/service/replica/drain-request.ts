@@ -35,7 +35,7 @@ export function listenForDrain(dataPath: string, drain: () => Promise<void>, log
     if (ifPossible(() => readCommand(file)) !== COMMAND)
       return log.warn('ignoring signal: no drain was requested', { signal: SIGNAL, file })
 
-    log.info('drain requested')
+    log.info('drain requested', { dataPath })
     try {
       await drain()
       rmSync(file, { force: true })

@@ -85,7 +85,9 @@ export class LocalReplica {
     while (!signal.aborted) {
       restarts.started(clock.nowMs())
       const error = await this.#runOnce((failure) => {
-        if (!this.#hasOpened && WRONG_OPTIONS.test(faultCode(failure) ?? '')) throw failure
+        const code = faultCode(failure)
+        if (!this.#hasOpened && code !== undefined && WRONG_OPTIONS.test(code))
+          throw new Fault(code, `the replica in this process: ${messageOf(failure)}`, {}, { cause: failure })
         this.#open(undefined)
         updateSupervisor({ replica: null })
         onState(failure)

@@ -151,10 +151,8 @@ test(
     await untilStatus(new RegExp(`^Drover is starting or stopped on ${hosts[2]}\\. `))
 
     assert.equal(await n1.kill('SIGTERM'), 0)
-    const stopped = [...n1.log.matchAll(/^(\w+) +\| \S+ info  (?:stopping|drain requested) /gm)].map(
-      ([, role]) => role,
-    )
-    assert.deepEqual([...new Set(stopped)], ['dashboard', 'gateway', 'replica', 'master', 'feed'])
+    const stopped = [...n1.log.matchAll(/^([\w+]+) +\| \S+ info  stopping /gm)].map(([, role]) => role)
+    assert.deepEqual([...new Set(stopped)], ['dashboard', 'gateway+replica', 'master', 'feed'])
     hasPassed = true
   },
 )

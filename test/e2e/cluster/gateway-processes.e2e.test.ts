@@ -440,8 +440,9 @@ test("a replica's wrong options end the process at its start", async () => {
   using dir = mkdtempDisposableSync(join(tmpdir(), 'drover-processes-'))
   const gateway = ['gateway', '--port', '0', '--replicas', `unix:${dir.path}/r1.sock`]
   for (const [args, error] of [
-    [['replica'], /unexpected argument 'replica'/],
-    [['--', 'replica', '--datadir', dir.path], /^drover: --feed is required/m],
+    [['replica'], /unexpected argument 'replica'; .* append -- replica/],
+    [['--'], /must be followed by replica/],
+    [['--', 'replica', '--datadir', dir.path], /^drover: the replica in this process: --feed is required/m],
   ] as const) {
     const { code, output } = await DroverProcess.run(...gateway, ...args)
     assert.match(output, error)
