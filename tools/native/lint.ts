@@ -5,27 +5,51 @@ import type { Outcome } from './outcome.ts'
 /** The features and flags of the two builds differ, and so does the code that each compiles. */
 const BUILDS = [['--workspace'], ['--package', 'drover-evm', '--target', 'wasm32-unknown-unknown']]
 
-/** Checks the format of every Rust file. */
-export function runRustfmt(): Outcome {
-  return cargo('fmt', '--check') ?? { verdict: 'ok', reason: 'every file is formatted' }
+/** The files that are older than the check. Remove one when you rewrite it. */
+const NOT_LINTED = ['native/src/crypto/bn254.rs']
+
+/** A line of cargo's JSON output. */
+interface CargoEvent {
+  readonly message?: {
+    readonly rendered: string
+    readonly spans: readonly { readonly file_name: string }[]
+  }
 }
 
-/** Fails on any warning of clippy or the compiler. */
+/** Checks the format of every Rust file. */
+export function runRustfmt(): Outcome {
+  const { failure, output } = cargo('fmt', '--check')
+  process.stdout.write(output)
+  return failure ?? { verdict: 'ok', reason: 'every file is formatted' }
+}
+
+/** Fails on any warning of clippy or the compiler, apart from those in `NOT_LINTED`. */
 export function runClippy(): Outcome {
   for (const build of BUILDS) {
-    const failure = cargo('clippy', '--locked', '--quiet', ...build, '--', '--deny', 'warnings')
+    const { failure, output } = cargo('clippy', '--locked', '--quiet', '--message-format=json', ...build)
+    const warnings = (output.match(/.+/g) ?? [])
+      .flatMap((line) => (JSON.parse(line) as CargoEvent).message ?? [])
+      .filter(({ spans }) => spans.some(({ file_name }) => !NOT_LINTED.includes(file_name)))
+    for (const { rendered } of warnings) console.log(rendered)
+
     if (failure !== undefined) return failure
+    if (warnings.length > 0) return { verdict: 'FAILED', reason: 'see the warnings above' }
   }
   return { verdict: 'ok', reason: 'no warning' }
 }
 
-/** Runs cargo, and returns undefined if it succeeds. */
-function cargo(...args: readonly string[]): Outcome | undefined {
+/** Runs cargo. `failure` is undefined if it succeeds. */
+function cargo(...args: readonly string[]): { failure: Outcome | undefined; output: string } {
   // As in build.sh, the addon may use one unstable function.
   const { RUSTUP_TOOLCHAIN: _, ...inherited } = process.env
-  const env = { ...inherited, RUSTC_BOOTSTRAP: 'drover_native' }
-  const { status, error } = spawnSync('cargo', args, { cwd: 'crates', env, stdio: 'inherit' })
+  const { status, error, stdout } = spawnSync('cargo', args, {
+    cwd: 'crates',
+    env: { ...inherited, RUSTC_BOOTSTRAP: 'drover_native' },
+    stdio: ['ignore', 'pipe', 'inherit'],
+    encoding: 'utf8',
+    maxBuffer: Infinity,
+  })
 
-  if (error !== undefined) return { verdict: 'FAILED', reason: `install rustup (${error.message})` }
-  return status === 0 ? undefined : { verdict: 'FAILED', reason: 'see its output above' }
+  const reason = error === undefined ? 'see its output above' : `install rustup (${error.message})`
+  return { failure: status === 0 ? undefined : { verdict: 'FAILED', reason }, output: stdout ?? '' }
 }

@@ -12,7 +12,7 @@ import type { Transaction } from '#ethereum/chain/transaction/transaction.ts'
 import { prefetchBlock } from '#ethereum/evm/block/prefetch-block.ts'
 import type { CallOutcome } from '#ethereum/evm/call/call.ts'
 import { type Replay, type ReplayedBlock, stateBeforeTransaction } from '#ethereum/evm/trace/block-session.ts'
-import { assert } from '#base/lib/assert.ts'
+import { assert, assertStored } from '#base/lib/assert.ts'
 import type { Pace } from '#base/lib/pace.ts'
 import type { BlockSelector } from '#ethereum/rpc/decode/params.ts'
 import { tracedBlock } from '#ethereum/rpc/decode/traced-block.ts'
@@ -123,7 +123,7 @@ function accessListOf({ cache, storeView }: RpcContext, header: Header): Uint8Ar
 
 function countLogsBefore({ storeView }: RpcContext, number: number, index: number): number {
   const receipts = storeView.receiptList(number)
-  assert(receipts !== undefined, 'a stored block has its receipts')
+  assertStored(receipts !== undefined, 'a stored block has its receipts')
   return skipReceipts(receipts, FIRST_RECEIPT, index).firstLogIndex
 }
 
