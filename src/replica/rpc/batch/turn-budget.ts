@@ -15,7 +15,7 @@ const TURN_MS = 4
  * A batch that ends sooner is not counted. Such a call, like `balanceOf`, delays others no more than a light read and its
  * socket do, and a queue would add a fifth to its cost.
  */
-const BRIEF_MS = 0.2
+const BRIEF_MS = 0.4
 /**
  * While batches wait, they get this share of the time that other work has taken, up to `TURN_MS_MAX`. A flood of light reads
  * makes each turn long, and would otherwise starve them.

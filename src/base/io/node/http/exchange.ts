@@ -241,20 +241,25 @@ export class Exchange {
     })
   }
 
-  /** Passes the complete request to the handler, and responds with its result. */
+  /** Queues the complete request for the handler. */
   #dispatch(): void {
     this.#request.body = this.#body
     this.#buffer = NOTHING
     this.#phase = 'handling'
+    this.#owner.host.turn.handleSoon(() => this.#handle())
+  }
 
+  /** Calls the handler, and responds with its result. */
+  #handle(): void {
+    const { host } = this.#owner
     let result: HttpResult | Promise<HttpResult>
     try {
-      result = this.#owner.host.handler(this.#request)
+      result = host.handler(this.#request)
     } catch {
       result = INTERNAL_ERROR // a bug that the handler has logged; only this request fails
     }
 
-    if (!(result instanceof Promise)) return this.#respond(result)
+    if (!(result instanceof Promise)) return host.turn.respondSoon(() => this.#respond(result))
     result.then(
       (late) => this.#respond(late),
       () => this.#respond(INTERNAL_ERROR),

@@ -16,6 +16,20 @@ async function rig() {
       turn.flushSoon({ flush: () => log.push(`write ${name}`) })
     },
   })
+  const request = (name: string, handleMs = 0): TurnReader => ({
+    isSlow: false,
+    serveRead() {
+      log.push(`parse ${name}`)
+      turn.handleSoon(() => {
+        clock.nowMs += handleMs
+        log.push(`handle ${name}`)
+        turn.respondSoon(() => {
+          log.push(`frame ${name}`)
+          turn.flushSoon({ flush: () => log.push(`write ${name}`) })
+        })
+      })
+    },
+  })
   const run = async (...readers: TurnReader[]): Promise<string> => {
     log.length = 0
     for (const one of readers) turn.serveSoon(one)
@@ -25,12 +39,39 @@ async function rig() {
 
   await run(reader('first'))
   log.length = 0
-  return { clock, turn, log, reader, run }
+  return { clock, turn, log, reader, request, run }
 }
 
 test('Turn serves all reads, and then writes all responses', async () => {
   const { reader, run } = await rig()
   assert.equal(await run(reader('a'), reader('b')), 'serve a, serve b, write a, write b')
+})
+
+test('Turn takes all requests through one stage before the next', async () => {
+  const { request, run } = await rig()
+  assert.equal(
+    await run(request('a'), request('b')),
+    'parse a, parse b, handle a, handle b, frame a, frame b, write a, write b',
+  )
+})
+
+test('Turn handles and responds at once outside a turn', async () => {
+  const { log, request } = await rig()
+  request('a').serveRead()
+  assert.deepEqual(log, ['parse a', 'handle a', 'frame a'])
+})
+
+test('Turn writes the responses so far between handlers, and remembers whose handler was slow', async () => {
+  const { request, run } = await rig()
+  const [heavy, light] = [request('heavy', 5), request('light')]
+  assert.equal(
+    await run(heavy, light),
+    'parse heavy, parse light, handle heavy, frame heavy, write heavy, handle light, frame light, write light',
+  )
+  assert.equal(
+    await run(heavy, light),
+    'parse light, handle light, frame light, write light, parse heavy, handle heavy, frame heavy, write heavy',
+  )
 })
 
 test('Turn serves a read at once on an idle listener', async () => {
@@ -40,9 +81,9 @@ test('Turn serves a read at once on an idle listener', async () => {
   assert.deepEqual(log, ['serve a'])
 })
 
-test('Turn writes the responses so far after a millisecond', async () => {
+test('Turn writes the responses so far after a few milliseconds', async () => {
   const { reader, run } = await rig()
-  const order = await run(reader('a'), reader('b', 2), reader('c'))
+  const order = await run(reader('a'), reader('b', 5), reader('c'))
   assert.equal(order, 'serve a, serve b, write a, write b, serve c, write c')
 })
 

@@ -1,17 +1,17 @@
 /**
- * Batches the I/O of a listener's connections in each turn of the event loop: it reads all sockets, serves all requests,
- * and then writes all responses. Each kind of work then finds its code in the CPU's caches, and a proxy or caller with
- * many connections is woken once instead of for each response.
+ * Batches the work of a listener's connections in each turn of the event loop: it reads all sockets, parses all requests,
+ * runs all handlers, and then frames and writes all responses. Each kind of work then finds its code in the CPU's caches,
+ * which halves the cost of a small read. A proxy or caller with many connections is also woken once, not for each response.
  *
  * Batching must not add latency. So a read that finds the listener idle is served at once, connections whose last read
- * was slow to serve go last, and the responses so far are written before each of those, and at least every millisecond.
+ * was slow to serve go last, and the responses so far are written before each of those, and every few milliseconds.
  */
 
 /** The most reads that wait. One more starts serving. */
 const READS_MAX = 64
 /** The longest time for which a response waits while further requests are served. */
-const WRITE_DELAY_MS_MAX = 1
-/** A read that takes longer to serve counts as slow. */
+const WRITE_DELAY_MS_MAX = 4
+/** A read or a handler that takes longer counts as slow. */
 const SLOW_MS = 0.5
 /** A listener that has served nothing for this long is idle. */
 const IDLE_MS = 1
@@ -29,9 +29,19 @@ export interface TurnWriter {
 
 export class Turn {
   readonly #nowMs: () => number
+
+  // The work that waits for each stage.
   #readers: TurnReader[] = []
+  #handlers: { readonly reader: TurnReader; readonly handle: () => void }[] = []
+  #responders: (() => void)[] = []
   #writers: TurnWriter[] = []
-  #servedMs = Number.NEGATIVE_INFINITY
+
+  /** The reader whose bytes are being parsed. */
+  #parsing: TurnReader | undefined
+  #isHandling = false
+  /** When the last step of any stage ended. */
+  #steppedMs = Number.NEGATIVE_INFINITY
+  #writtenMs = 0
 
   constructor(nowMs: () => number = () => performance.now()) {
     this.#nowMs = nowMs
@@ -40,10 +50,22 @@ export class Turn {
   /** Has a reader serve its read, at the latest once the event loop has polled all sockets. */
   serveSoon(reader: TurnReader): void {
     const count = this.#readers.push(reader)
-    const isIdle = count === 1 && !reader.isSlow && this.#nowMs() - this.#servedMs > IDLE_MS
+    const isIdle = count === 1 && !reader.isSlow && this.#nowMs() - this.#steppedMs > IDLE_MS
 
     if (isIdle || count > READS_MAX) this.#serveAll()
     else if (count === 1) setImmediate(this.#serveAll)
+  }
+
+  /** Runs a request's handler once the other reads of this turn are parsed, or at once outside a turn. */
+  handleSoon(handle: () => void): void {
+    if (this.#parsing === undefined) handle()
+    else this.#handlers.push({ reader: this.#parsing, handle })
+  }
+
+  /** Frames a response once the other handlers of this turn have run, or at once outside a turn. */
+  respondSoon(respond: () => void): void {
+    if (this.#isHandling) this.#responders.push(respond)
+    else respond()
   }
 
   /** Flushes a writer before the event loop goes on. */
@@ -56,20 +78,53 @@ export class Turn {
     this.#readers = []
     if (readers.length > 1) readers.sort((a, b) => Number(a.isSlow) - Number(b.isSlow))
 
-    let startMs = this.#nowMs()
-    let flushedMs = startMs
+    this.#writtenMs = this.#steppedMs = this.#nowMs()
     for (const reader of readers) {
-      if (reader.isSlow || startMs - flushedMs > WRITE_DELAY_MS_MAX) {
-        this.#flushAll()
-        flushedMs = startMs = this.#nowMs()
+      if (reader.isSlow) {
+        this.#handleAll()
+        this.#writeAll()
       }
 
+      reader.isSlow = false
+      this.#writeIfOverdue()
+      this.#parsing = reader
       reader.serveRead()
-      const endMs = this.#nowMs()
-      reader.isSlow = endMs - startMs > SLOW_MS
-      startMs = endMs
+      this.#parsing = undefined
+      this.#endStep(reader)
     }
-    this.#servedMs = startMs
+
+    this.#handleAll()
+    this.#respondAll()
+  }
+
+  #handleAll(): void {
+    for (const { reader, handle } of this.#handlers.splice(0)) {
+      this.#writeIfOverdue()
+      this.#isHandling = true
+      handle()
+      this.#isHandling = false
+      this.#endStep(reader)
+    }
+  }
+
+  #endStep(reader: TurnReader): void {
+    const startMs = this.#steppedMs
+    this.#steppedMs = this.#nowMs()
+    reader.isSlow ||= this.#steppedMs - startMs > SLOW_MS
+  }
+
+  #writeIfOverdue(): void {
+    if (this.#steppedMs - this.#writtenMs > WRITE_DELAY_MS_MAX) this.#writeAll()
+  }
+
+  #writeAll(): void {
+    this.#respondAll()
+    this.#flushAll()
+    this.#writtenMs = this.#steppedMs = this.#nowMs()
+  }
+
+  #respondAll(): void {
+    for (const respond of this.#responders.splice(0)) respond()
   }
 
   readonly #flushAll = (): void => {
