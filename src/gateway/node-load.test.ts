@@ -70,6 +70,7 @@ async function open(
     forwardMethods?: string[]
     traceFormat?: TraceFormat
     head?: BlockRef
+    settings?: string
     /** The replica's own error for a call that it passes on. */
     error?: RpcError
   } = {},
@@ -109,7 +110,7 @@ async function open(
     })
   for (const replica of stage.replicas) {
     const otherwise = JSON.stringify({ jsonrpc: '2.0', id: 1, error })
-    replica.settings = SETTINGS
+    replica.settings = options.settings ?? SETTINGS
     replica.respond = async (body, { head }) => {
       const calls: unknown = JSON.parse(fromUtf8(body))
       const items = [calls].flat().map(() => ({ kind: 'forward', reason, blocks: [], otherwise }) as const)
@@ -227,6 +228,23 @@ test('an unbounded call at a pruned block gets the error of the node, which does
   ])
     assert.match((await stage.post(call)).json.error.message, new RegExp(message), call.method)
   assert.ok(!JSON.stringify(stage.received).includes(RECIPIENT))
+})
+
+test("a long trace_filter of pruned blocks gets the node's error for that method, from a short range", async () => {
+  const lacks = (message: string) => ({ error: { code: -32000, message } })
+  const node: Node = (method) =>
+    ({
+      eth_getBalance: lacks('missing trie node'),
+      trace_filter: lacks('historical state is not available'),
+    })[method]
+  await using stage = await open({ node, settings: 'traceFilterBlocksMax=1000' })
+
+  const { json } = await stage.post(rpc('trace_filter', [{ fromBlock: '0x5', toBlock: '0x3e8' }]))
+
+  assert.equal(json.error.message, 'historical state is not available')
+  const filters = stage.received.filter(({ method }) => method === 'trace_filter')
+  assert.deepEqual(filters.at(-1)?.params, [{ fromBlock: '0x5', toBlock: '0x69', fromAddress: [address(0)] }])
+  assert.ok(!JSON.stringify(filters).includes('0x3e8'))
 })
 
 test('a node traces a call at the block hash at which it has measured it, and only if the trace is small', async () => {

@@ -192,6 +192,11 @@ test("a request for an unverified block is rejected, and so is one from a cluste
   assert.deepEqual(await request([['eth_getBalance', alice, '0x12']]), [REJECTED])
   assert.deepEqual(await request([['eth_getBalance', alice, '0x11']]), ['0x11'])
 
+  // A result at a finalized block holds at every later head, but one at the head would be too old.
+  const later = { 'x-min-block': '99' }
+  assert.deepEqual(await request([['eth_getBalance', alice, '0x11']], later), ['0x11'])
+  assert.deepEqual(await request([['eth_getBalance', alice, 'latest']], later), [REJECTED])
+
   const head = { position: 0, head: first, safe: first, finalized: first }
   const body = utf8(
     JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_getBalance', params: [alice, '0x10'] }),

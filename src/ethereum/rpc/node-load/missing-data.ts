@@ -9,6 +9,7 @@
 import { classifyError, isMissingData } from '#ethereum/rpc/dialect/client-errors.ts'
 import { quantityText } from '#ethereum/rpc/encode/encode.ts'
 import { needOf, type SelectedBlock } from '#ethereum/rpc/methods/need.ts'
+import { nodeLimits } from './limits.ts'
 import { withTraceOptions } from './trace-options.ts'
 import type { NodeCall, NodeOutcome, NodeRequest } from './workload.ts'
 
@@ -28,11 +29,19 @@ const withSmallTracer: Harmless = (call) =>
     blockOverrides: undefined,
   })
 
+/** Shortens the range to its first blocks, which are the ones that a node prunes. */
+const asShortFilter: Harmless = (call) => {
+  const [from = 0, to = Infinity] = needOf(call).blocks.map(({ number }) => number)
+  const last = Math.min(to, from + nodeLimits.nodeTraceBlocksMax.value)
+  return [{ fromBlock: quantityText(from), toBlock: quantityText(last), fromAddress: [ZERO_ADDRESS] }]
+}
+
 /** For each method, the parameters of a bounded call that reads the same state. */
 const HARMLESS: Readonly<Record<string, Harmless>> = {
   eth_call: asTransfer,
   eth_estimateGas: asTransfer,
   eth_createAccessList: asTransfer,
+  eth_callMany: ({ params: [, context] }) => [[{ transactions: [TRANSFER] }], context],
   eth_simulateV1: ({ params: [, block] }) => [{ blockStateCalls: [{}] }, block],
   debug_traceCall: (call) => withSmallTracer(call).with(0, TRANSFER),
   debug_traceTransaction: withSmallTracer,
@@ -40,6 +49,7 @@ const HARMLESS: Readonly<Record<string, Harmless>> = {
   debug_traceBlockByNumber: withSmallTracer,
   trace_call: ({ params: [, , block] }) => [TRANSFER, [], block],
   trace_callMany: ({ params: [, block] }) => [[[TRANSFER, []]], block],
+  trace_filter: asShortFilter,
   trace_replayTransaction: withoutTraces,
   trace_replayBlockTransactions: withoutTraces,
 }

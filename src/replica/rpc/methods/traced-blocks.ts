@@ -97,35 +97,46 @@ export function mayUseTraceCache(call: Call, { options, storeView }: RpcContext)
  * either of which can change a block's trace.
  */
 export function tracedBlocksOf(call: Call, context: RpcContext, revision: string): TracedBlocks | undefined {
-  const { storeView, head, settings } = context
+  const wanted = replayable(call, context)
+  if (wanted?.tracing === undefined || wanted.tracing.tracer.length > KEY_LENGTH_MAX) return undefined
+
+  const { storeView, settings } = context
+  const { numbers, index, use, tracing } = wanted
+  const prefix = [
+    revision,
+    storeView.identity()?.feed,
+    settings.traceFormat,
+    settings.dialect,
+    tracing.tracer,
+  ]
+  const blocks = numbers.map((number) => ({ number, key: [...prefix, storeView.hashAt(number)].join() }))
+  const transactionCount =
+    index === undefined ? undefined : storeView.blockSummary(numbers[0] as number)?.transactionCount
+  return { blocks, tracing, use, index, transactionCount }
+}
+
+/**
+ * Returns what a call asks for, if its blocks are few and recent, and could be replayed now. A cached trace is served
+ * only then. The call's handler takes the same steps, so it meets any error of theirs again, and reports it.
+ */
+function replayable(call: Call, context: RpcContext): (Wanted & { readonly numbers: number[] }) | undefined {
+  const headNumber = context.head.head.number
   try {
     const wanted = (RESOLVERS[call.method] as Resolver)(call.params as unknown[], context)
-    const { number: first = 0, count = 1, index, use, tracing } = wanted
+    const { number: first = 0, count = 1, index } = wanted
 
-    const isOld = index === undefined && first <= head.head.number - rpcLimits.cachedTraceBlocksMax.value
-    const isInRange = first > 0 && count <= FILTER_BLOCKS_MAX && first + count - 1 <= head.head.number
-    if (isOld || !isInRange || tracing === undefined || tracing.tracer.length > KEY_LENGTH_MAX)
-      return undefined
+    const isOld = index === undefined && first <= headNumber - rpcLimits.cachedTraceBlocksMax.value
+    const isInRange = first > 0 && count <= FILTER_BLOCKS_MAX && first + count - 1 <= headNumber
+    if (isOld || !isInRange) return undefined
 
-    const prefix = [
-      revision,
-      storeView.identity()?.feed,
-      settings.traceFormat,
-      settings.dialect,
-      tracing.tracer,
-    ].join()
-    const blocks = Array.from({ length: count }, (_, i) => {
-      const number = first + i
-      // Throw unless the block's rules and parent state are available, so that a cached trace is served only
-      // while a replay would be possible too.
+    const numbers = Array.from({ length: count }, (_, i) => first + i)
+    for (const number of numbers) {
       requireRules(context, number)
       viewAt(context, { kind: 'number', number: number - 1 })
-      return { number, key: `${prefix},${storeView.hashAt(number)}` }
-    })
-    const transactionCount = index === undefined ? undefined : storeView.blockSummary(first)?.transactionCount
-    return { blocks, tracing, use, index, transactionCount }
+    }
+    return { ...wanted, numbers }
   } catch {
-    return undefined // the call's handler meets the same error, and decides what it means
+    return undefined
   }
 }
 

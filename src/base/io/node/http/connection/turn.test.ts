@@ -63,7 +63,8 @@ test('Turn handles and responds at once outside a turn', async () => {
 
 test('Turn writes the responses so far between handlers, and remembers whose handler was slow', async () => {
   const { request, run } = await rig()
-  const [heavy, light] = [request('heavy', 5), request('light')]
+  const heavy = request('heavy', 5)
+  const light = request('light')
   assert.equal(
     await run(heavy, light),
     'parse heavy, parse light, handle heavy, frame heavy, write heavy, handle light, frame light, write light',
