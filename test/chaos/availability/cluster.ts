@@ -45,8 +45,8 @@ const STEP_MS = 40_000
 const SERVICE_OFFSET = 6
 /**
  * Runs first in each child of `drover run`: waits while the role is kept from starting, and then records the process ID.
- * A gateway also gets a larger share of the CPU where Linux allows it. Callers may wait for its restart, which takes
- * several times as long if it competes with the processes of all three machines. An executor that is kept down
+ * A gateway, and any process while it starts, also gets a larger share of the CPU where Linux allows it. Callers may wait for
+ * a restart, which takes several times as long if it competes with all three machines. An executor that is kept down
  * crashes instead of replying. A replica runs in its gateway's process, so files make its threads wait, crash or pause.
  */
 const PRELOAD = `const fs = require('node:fs')
@@ -57,7 +57,9 @@ const waitWhile = (file) => {
 if (/^(gateway|master|feed)$/.test(role) && require('node:worker_threads').isMainThread) {
   waitWhile(role + '.down')
   fs.writeFileSync(role + '.pid', String(process.pid))
-  if (role === 'gateway') fs.writeFile('/proc/self/autogroup', '-10', () => {})
+  const setNice = (nice) => fs.writeFile('/proc/self/autogroup', nice, () => {})
+  setNice('-10')
+  if (role !== 'gateway') setTimeout(setNice, 10000, '0').unref()
 }
 const { threadName } = require('node:worker_threads')
 if (threadName === 'replica') {
