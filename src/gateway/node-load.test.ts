@@ -265,6 +265,19 @@ test('a node traces a call at the block hash at which it has measured it, and on
   }
 })
 
+test('an invalid call with an invalid tracerConfig gets the error that the node reports first', async () => {
+  const node: Node = (method, [, , options]) => {
+    const hasConfig = (options as { tracerConfig?: object } | undefined)?.tracerConfig !== undefined
+    const message = hasConfig ? 'json: cannot unmarshal string' : 'tracing failed: nonce has max value'
+    return method === 'debug_traceCall' ? { error: { code: -32000, message } } : undefined
+  }
+  await using stage = await open({ node })
+
+  const options = { tracer: 'callTracer', tracerConfig: { withLog: 'yes' } }
+  const { json } = await stage.post(rpc('debug_traceCall', [{}, '0x5', options]))
+  assert.equal(json.error.message, 'json: cannot unmarshal string')
+})
+
 test("struct logs that the gate's limit has cut are an error, and those that the caller's has cut are not", async () => {
   const node: Node = (method) =>
     ({

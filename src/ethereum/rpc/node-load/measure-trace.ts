@@ -29,7 +29,7 @@ const TIMEOUT_MS = rpcLimits.traceTimeoutMs.value
 const DEBUG = 'debug_traceCall'
 const RETH = /^(op-)?reth\//i
 /** The words in which geth and reth reject a call before they execute it. */
-const INVALID_CALL = /insufficient funds|intrinsic gas too low|less than block base fee/
+const INVALID_CALL = /^tracing failed: |insufficient funds|intrinsic gas too low|less than block base fee/
 
 /**
  * A JavaScript tracer that returns a `MeasuredRun`, and throws once the frames exceed the limit.
@@ -80,7 +80,12 @@ export async function measureTrace(
   if (call.method !== DEBUG || traceBytesOf(call, { frameBytes: 0, gasUsed: 0 }) > 0) return undefined
 
   const params = await pinnedParams({ method: DEBUG, params: withTraceOptions(call, {}) }, request)
-  return params && measurePinned(params, gasCap, request)
+  if (params === undefined) return undefined
+
+  // Send a call that is rejected before it runs, because the node reports an invalid `tracerConfig` first.
+  const measured = await measurePinned(params, gasCap, request)
+  const isRejected = measured !== undefined && 'error' in measured && isRejection(measured.error)
+  return isRejected && traceOptionsOf(call)?.tracerConfig != null ? { params } : measured
 }
 
 /** Measures a `trace_call` as a `debug_traceCall`, at the nodes that give both the same environment. */
