@@ -11,7 +11,10 @@ import type { RigOptions } from './rig.ts'
 export const CHANGING_ACCOUNT = '0x00000000000000000000000000000000000051c4'
 
 /** Starts geth and the cluster. */
-export async function openGethRig(options: RigOptions, ends: AsyncDisposableStack) {
+export async function openGethRig(
+  options: RigOptions & { readonly isFromGenesis?: boolean },
+  ends: AsyncDisposableStack,
+) {
   const network = await Network.start({
     clients: 0, // the chain has no reorgs, so the cluster can follow the builder
     blockTimeMs: options.blockTimeMs,

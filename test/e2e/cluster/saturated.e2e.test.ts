@@ -27,7 +27,8 @@ test(
   needs('geth'),
   async (t) => {
     await using ends = new AsyncDisposableStack()
-    const { cluster, reference } = await openGethRig({ blockTimeMs: 500, replicas: 1 }, ends)
+    const options = { blockTimeMs: 500, replicas: 1, isFromGenesis: true }
+    const { cluster, chain, reference } = await openGethRig(options, ends)
     await cluster.gateway.process.stop()
 
     // The idle gateway starts first, and so coordinates. Each of the others knows only its own replica.
@@ -53,7 +54,7 @@ test(
         ],
         ...['--', 'replica', '--id', id, '--datadir', join(cluster.dir, id), '--feed', cluster.feedAddress],
         ...['--listen', link, '--port', '0', '--rpc-threads', '1', '--compute-threads', '0', ...masters],
-        ...['--rpc-evm-timeout', '30s'],
+        ...['--genesis', chain.genesisFile, '--rpc-evm-timeout', '30s'],
       )
       ends.defer(async () => void (await process.stop()))
       await process.start()
@@ -119,12 +120,13 @@ test(
       assert.equal(added('drover_gateway_zero_length_leases_total'), 0)
     }
 
-    // The gateways' own threads have run most calls, and the node only those that met a lagging replica.
-    for (const [i, url] of busy.entries()) {
+    // The gateways' own threads have run the calls.
+    for (const url of busy) {
       const { forwarded = [] } = (await statusAt(url)).readsInLastMinute ?? {}
-      const atNode = forwarded.filter(({ method }) => method === 'eth_call')
-      t.diagnostic(`busy gateway ${i + 1} has forwarded ${JSON.stringify(atNode)}`)
-      assert.ok(atNode.reduce((sum, { count }) => sum + count, 0) < heavyMs.length / busy.length / 2)
+      assert.deepEqual(
+        forwarded.filter(({ method }) => method === 'eth_call'),
+        [],
+      )
     }
   },
 )
