@@ -213,6 +213,9 @@ export function traceBytesOf(call: NodeCall, { frameBytes, gasUsed }: MeasuredRu
     if (options.tracer === 'parityTracer')
       return frameBytes + (mayEnable(options, STATE_DIFF) ? STATE_DIFF_BYTES_PER_GAS * gasUsed : 0)
 
+    // It has at most one short entry for each frame, however much gas a failed call has used up.
+    if (options.tracer === '4byteTracer') return Math.min(frameBytes, bytesPerGasOf(options) * gasUsed)
+
     const bytesPerGas = bytesPerGasOf(options)
     return bytesPerGas === Infinity ? Infinity : bytesPerGas * gasUsed
   }

@@ -51,9 +51,10 @@ test('measureTrace runs no JavaScript for a call with huge inputs', async () => 
 })
 
 test('measureTrace counts the gas for logs and for the prestate', async () => {
-  const costly = { [METER]: { result: { frameBytes: 0, gasUsed: 100e6 } } }
+  const costly = { [METER]: { result: { frameBytes: 0, gasUsed: 200e6 } } }
   for (const [options, isSmall] of [
     [CALL_TRACER, true],
+    [{ tracer: '4byteTracer' }, true],
     [{ ...CALL_TRACER, tracerConfig: { WITHLOG: true } }, false],
     [{ ...CALL_TRACER, tracerConfig: [false, true] }, false],
     [{ tracer: 'prestateTracer' }, false],
