@@ -16,7 +16,7 @@ import { success } from './success.ts'
 
 const KEY = 'n0t-a-real-key'
 
-function responseTo(body: string) {
+function responseTo(body: string, method = 'eth_chainId', traceFormat?: 'geth') {
   const endpoint = new Endpoint(
     `https://relay.example/${KEY}`,
     { kind: 'relay', index: 0 },
@@ -27,7 +27,7 @@ function responseTo(body: string) {
       metrics: createGatewayMetrics(createMeterRegistry()),
     },
   )
-  return endpoint.request('eth_chainId', [], { untilMs: 1_000, caller: new AbortController() })
+  return endpoint.request(method, [], { untilMs: 1_000, caller: new AbortController(), traceFormat })
 }
 
 test('Endpoint redacts the key of its URL from values and property names of an error, and keeps the JSON valid', async () => {
@@ -38,6 +38,12 @@ test('Endpoint redacts the key of its URL from values and property names of an e
   })
   const response = await responseTo(JSON.stringify({ error: errorWith(KEY) }))
   assert.deepEqual(JSON.parse(response?.json ?? ''), errorWith(REDACTED))
+})
+
+test("Endpoint keeps the error codes of geth's trace_* methods", async () => {
+  const error = { code: -32001, message: 'block not found' }
+  const response = await responseTo(JSON.stringify({ error }), 'trace_filter', 'geth')
+  assert.deepEqual(JSON.parse(response?.json ?? ''), error)
 })
 
 test('Endpoint treats a result that is nested too deeply as a failure', async () => {

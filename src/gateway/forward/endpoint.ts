@@ -82,7 +82,12 @@ export class Endpoint {
   async request(
     method: string,
     params: unknown,
-    { untilMs, caller, mayStream }: CallLimits & Pick<ForwardRequest, 'mayStream'>,
+    {
+      untilMs,
+      caller,
+      mayStream,
+      traceFormat,
+    }: CallLimits & Pick<ForwardRequest, 'mayStream' | 'traceFormat'>,
   ): Promise<ForwardResponse | undefined> {
     const { http, clock, metrics, sizeLimits } = this.#deps
     const { callerKey, signal } = caller
@@ -116,7 +121,7 @@ export class Endpoint {
       const forwarded =
         pieces.length > 0
           ? toStreamed(pieces, method)
-          : toForwardResponse(parseResponse(response, { method, params }))
+          : toForwardResponse(parseResponse(response, { method, params, traceFormat }))
       this.#problem.resolved()
       if (forwarded.kind === 'error') return { ...forwarded, json: this.#withoutKeys(forwarded.json) }
       return forwarded
@@ -182,7 +187,7 @@ function toStreamed(pieces: Uint8Array[], method: string): ForwardResponse {
  */
 function parseResponse(
   { status, body }: { readonly status: number; readonly body: Uint8Array },
-  { method, params }: Pick<ForwardRequest, 'method' | 'params'>,
+  { method, params, traceFormat }: Pick<ForwardRequest, 'method' | 'params' | 'traceFormat'>,
 ): ClientResponse {
   const wrong = (what: string) => new Fault('gateway/endpoint', `endpoint responded ${what}`)
   // Accept HTTP 400 too, because some providers send it with a valid JSON-RPC error.
@@ -200,7 +205,7 @@ function parseResponse(
 
   const { result, error: own } = parsed ?? {}
   const isError = typeof own?.code === 'number' && typeof own.message === 'string'
-  const error = isError ? toGethError(method, own, params) : own
+  const error = isError ? toGethError(method, own, params, traceFormat) : own
 
   // Do not take an error with `data` for rate limiting, because providers use the same code to suggest a
   // smaller log range.

@@ -241,7 +241,8 @@ export class Upstream {
     params: unknown,
     limits: CallLimits & Pick<ForwardRequest, 'mayStream'>,
   ): Promise<ForwardResponse | undefined> {
-    const response = await this.endpoint.request(method, params, limits)
+    const traceFormat = hasTraceFormat(method) ? this.#info?.traces?.format : undefined
+    const response = await this.endpoint.request(method, params, { ...limits, traceFormat })
     if (response === undefined && !limits.caller.signal.aborted) this.#hasFailed = true
     return response
   }
