@@ -242,7 +242,11 @@ test('eth_sendRawTransactionSync waits until a served block includes the transac
     data: HASH,
     message: "The transaction was added to the transaction pool but wasn't processed in 1.5s",
   })
-  assert.match((await call('eth_sendRawTransactionSync', [RAW, '1'])).error.message, /invalid argument 1/)
+  for (const timeout of ['1', 1e29])
+    assert.match(
+      (await call('eth_sendRawTransactionSync', [RAW, timeout])).error.message,
+      /invalid argument 1/,
+    )
   await scope.close()
 })
 

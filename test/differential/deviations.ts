@@ -133,7 +133,8 @@ export const DEVIATIONS = {
     }
 
     // Both reject a number of many digits, which Drover prints with an exponent.
-    const withoutNumber = (text = ''): string => text.replace(/(?<=cannot unmarshal number )\S+/, '')
+    const withoutNumber = (text = ''): string =>
+      text.replace(/(?<=cannot unmarshal number |decimal integer ")(\d{21,}|[\d.]+e\+\d+)/, '')
     return (
       message !== '' &&
       withoutNumber(message) === withoutNumber(ours.error?.message) &&

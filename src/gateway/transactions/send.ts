@@ -12,6 +12,7 @@ import { Backoff } from '#base/lib/backoff.ts'
 import { utf8 } from '#base/lib/bytes.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { anyBytes, cannotUnmarshal, goKind } from '#ethereum/rpc/decode/geth-hex.ts'
+import { isUint64 } from '#ethereum/rpc/decode/go-struct.ts'
 import { optional, readParams, required } from '#ethereum/rpc/decode/params.ts'
 import { type RpcError, RpcFailure } from '#ethereum/rpc/server/errors.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
@@ -286,7 +287,7 @@ function timeoutIn(params: unknown): number | RpcError {
 }
 
 function wholeNumber(value: unknown, index: number): number {
-  if (typeof value === 'number' && Number.isInteger(value) && value >= 0) return value
+  if (typeof value === 'number' && isUint64(value)) return value
   throw cannotUnmarshal(typeof value === 'number' ? `number ${value}` : goKind(value), {
     index,
     type: 'uint64',

@@ -6,7 +6,16 @@
 import { failed } from '#ethereum/rpc/server/errors.ts'
 import { type CallObject, callObject } from './call-object.ts'
 import { cannotUnmarshal, goKind, invalidArgument, quantity } from './geth-hex.ts'
-import { fieldNames, inside, isPlainObject, listOf, nameOf, rootOf, typeMismatch } from './go-struct.ts'
+import {
+  fieldNames,
+  inside,
+  isPlainObject,
+  isUint64,
+  listOf,
+  nameOf,
+  rootOf,
+  typeMismatch,
+} from './go-struct.ts'
 import { address, blockHash, LATEST, numberSelector, string, strings } from './params.ts'
 import { TRACE_TYPES, type TraceFilter, type TraceType } from './trace-filter.ts'
 
@@ -124,8 +133,7 @@ export function gethFilter(value: unknown, index: number): TraceFilter {
       case 'after':
       case 'count':
         if (typeof given !== 'number') throw typeMismatch(goKind(given), at, 'uint64')
-        if (!Number.isInteger(given) || given < 0 || given > 2 ** 64)
-          throw typeMismatch(`number ${given}`, at, 'uint64')
+        if (!isUint64(given)) throw typeMismatch(`number ${given}`, at, 'uint64')
         filter[name] = given
         break
       default:

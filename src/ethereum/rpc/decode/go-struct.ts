@@ -89,6 +89,11 @@ export function isInt(value: number): boolean {
   return Number.isInteger(value) && Math.abs(value) <= 2 ** 63
 }
 
+/** Returns true if a number fits Go's `uint64`, whose largest value rounds to 2^64 here. */
+export function isUint64(value: number): boolean {
+  return Number.isInteger(value) && value >= 0 && value <= 2 ** 64
+}
+
 /** Returns true for a JSON object, and false for null, arrays and primitives. */
 export function isPlainObject(value: unknown): value is object {
   return typeof value === 'object' && value !== null && !Array.isArray(value)

@@ -16,12 +16,12 @@ import type { NodeCall, NodeOutcome, NodeRequest } from './workload.ts'
 const ZERO_ADDRESS = `0x${'00'.repeat(20)}`
 const TRANSFER = { to: ZERO_ADDRESS, gas: '0x186a0' }
 
-type Harmless = (call: { readonly method: string; readonly params: readonly unknown[] }) => unknown[]
+type Harmless = (call: NodeCall & { readonly params: readonly unknown[] }) => unknown[] | undefined
 
 const asTransfer: Harmless = ({ params: [, block] }) => [TRANSFER, block]
 const withoutTraces: Harmless = ({ params: [traced] }) => [traced, []]
 // reth returns from noopTracer before it looks for the state.
-const withSmallTracer: Harmless = (call) =>
+const withSmallTracer = (call: Parameters<Harmless>[0]): unknown[] =>
   withTraceOptions(call, {
     tracer: '4byteTracer',
     tracerConfig: undefined,
@@ -31,7 +31,9 @@ const withSmallTracer: Harmless = (call) =>
 
 /** Shortens the range to its first blocks, which are the ones that a node prunes. */
 const asShortFilter: Harmless = (call) => {
-  const [from = 0, to = Infinity] = needOf(call).blocks.map(({ number }) => number)
+  const [from, to = Infinity] = needOf(call).blocks.map(({ number }) => number)
+  if (from === undefined) return undefined
+
   const last = Math.min(to, from + nodeLimits.nodeTraceBlocksMax.value)
   return [{ fromBlock: quantityText(from), toBlock: quantityText(last), fromAddress: [ZERO_ADDRESS] }]
 }

@@ -16,7 +16,7 @@ async function rig() {
       turn.flushSoon({ flush: () => log.push(`write ${name}`) })
     },
   })
-  const request = (name: string, handleMs = 0): TurnReader => ({
+  const request = (name: string, handleMs = 0, frameMs = 0): TurnReader => ({
     isSlow: false,
     serveRead() {
       log.push(`parse ${name}`)
@@ -24,6 +24,7 @@ async function rig() {
         clock.nowMs += handleMs
         log.push(`handle ${name}`)
         turn.respondSoon(() => {
+          clock.nowMs += frameMs
           log.push(`frame ${name}`)
           turn.flushSoon({ flush: () => log.push(`write ${name}`) })
         })
@@ -73,6 +74,14 @@ test('Turn writes the responses so far between handlers, and remembers whose han
     await run(heavy, light),
     'parse light, handle light, frame light, write light, parse heavy, handle heavy, frame heavy, write heavy',
   )
+})
+
+test('Turn makes no response wait long for large responses, or for readers that serve at once', async () => {
+  const { reader, request, run } = await rig()
+  const large = request('large', 0, 5)
+  assert.match(await run(request('a'), large, request('b')), /frame large, write a, write large, frame b/)
+  assert.ok(large.isSlow)
+  assert.match(await run(request('a'), reader('b', 5), reader('c')), /write a, serve c/)
 })
 
 test('Turn serves a read at once on an idle listener', async () => {

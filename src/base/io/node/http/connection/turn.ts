@@ -11,7 +11,7 @@
 const READS_MAX = 64
 /** The longest time for which a response waits while further requests are served. */
 const WRITE_DELAY_MS_MAX = 4
-/** A read or a handler that takes longer counts as slow. */
+/** A read counts as slow if one of its steps takes longer. */
 const SLOW_MS = 0.5
 /** A listener that has served nothing for this long is idle. */
 const IDLE_MS = 1
@@ -27,18 +27,24 @@ export interface TurnWriter {
   flush(): void
 }
 
+/** The next step of a reader's request. */
+interface Step {
+  readonly reader: TurnReader
+  readonly run: () => void
+}
+
 export class Turn {
   readonly #nowMs: () => number
 
   // The work that waits for each stage.
   #readers: TurnReader[] = []
-  #handlers: { readonly reader: TurnReader; readonly handle: () => void }[] = []
-  #responders: (() => void)[] = []
+  readonly #handlers: Step[] = []
+  readonly #responders: Step[] = []
   #writers: TurnWriter[] = []
 
-  /** The reader whose bytes are being parsed. */
+  // The reader whose bytes are being parsed, or whose handler is running.
   #parsing: TurnReader | undefined
-  #isHandling = false
+  #handling: TurnReader | undefined
   /** When the last step of any stage ended. */
   #steppedMs = Number.NEGATIVE_INFINITY
   #writtenMs = 0
@@ -59,13 +65,13 @@ export class Turn {
   /** Runs a request's handler once the other reads of this turn are parsed, or at once outside a turn. */
   handleSoon(handle: () => void): void {
     if (this.#parsing === undefined) handle()
-    else this.#handlers.push({ reader: this.#parsing, handle })
+    else this.#handlers.push({ reader: this.#parsing, run: handle })
   }
 
   /** Frames a response once the other handlers of this turn have run, or at once outside a turn. */
   respondSoon(respond: () => void): void {
-    if (this.#isHandling) this.#responders.push(respond)
-    else respond()
+    if (this.#handling === undefined) respond()
+    else this.#responders.push({ reader: this.#handling, run: respond })
   }
 
   /** Flushes a writer before the event loop goes on. */
@@ -80,13 +86,12 @@ export class Turn {
 
     this.#writtenMs = this.#steppedMs = this.#nowMs()
     for (const reader of readers) {
-      if (reader.isSlow) {
+      if (reader.isSlow || this.#isOverdue) {
         this.#handleAll()
         this.#writeAll()
       }
 
       reader.isSlow = false
-      this.#writeIfOverdue()
       this.#parsing = reader
       reader.serveRead()
       this.#parsing = undefined
@@ -98,12 +103,20 @@ export class Turn {
   }
 
   #handleAll(): void {
-    for (const { reader, handle } of this.#handlers.splice(0)) {
-      this.#writeIfOverdue()
-      this.#isHandling = true
-      handle()
-      this.#isHandling = false
+    for (const { reader, run } of this.#handlers.splice(0)) {
+      if (this.#isOverdue) this.#writeAll()
+      this.#handling = reader
+      run()
+      this.#handling = undefined
       this.#endStep(reader)
+    }
+  }
+
+  #respondAll(): void {
+    for (const { reader, run } of this.#responders.splice(0)) {
+      run()
+      this.#endStep(reader)
+      if (this.#isOverdue) this.#write()
     }
   }
 
@@ -113,18 +126,20 @@ export class Turn {
     reader.isSlow ||= this.#steppedMs - startMs > SLOW_MS
   }
 
-  #writeIfOverdue(): void {
-    if (this.#steppedMs - this.#writtenMs > WRITE_DELAY_MS_MAX) this.#writeAll()
+  get #isOverdue(): boolean {
+    return this.#steppedMs - this.#writtenMs > WRITE_DELAY_MS_MAX
   }
 
+  /** Frames and writes the responses so far. */
   #writeAll(): void {
+    this.#writtenMs = this.#steppedMs
     this.#respondAll()
+    this.#write()
+  }
+
+  #write(): void {
     this.#flushAll()
     this.#writtenMs = this.#steppedMs = this.#nowMs()
-  }
-
-  #respondAll(): void {
-    for (const respond of this.#responders.splice(0)) respond()
   }
 
   readonly #flushAll = (): void => {
