@@ -239,12 +239,26 @@ test("a long trace_filter of pruned blocks gets the node's error for that method
     })[method]
   await using stage = await open({ node, settings: 'traceFilterBlocksMax=1000' })
 
-  const { json } = await stage.post(rpc('trace_filter', [{ fromBlock: '0x5', toBlock: '0x3e8' }]))
+  const { json } = await stage.post(rpc('trace_filter', [{ fromBlock: '0x5', toBlock: '0x3e8', count: 3 }]))
 
   assert.equal(json.error.message, 'historical state is not available')
   const filters = stage.received.filter(({ method }) => method === 'trace_filter')
-  assert.deepEqual(filters.at(-1)?.params, [{ fromBlock: '0x5', toBlock: '0x69', fromAddress: [address(0)] }])
+  assert.deepEqual(filters.at(-1)?.params, [{ fromBlock: '0x5', toBlock: '0x69', count: 3 }])
   assert.ok(!JSON.stringify(filters).includes('0x3e8'))
+})
+
+test('an unbounded call at a pruned block gets an error about its parameters first, as at the node', async () => {
+  const node: Node = (method) =>
+    ({
+      eth_getBalance: { error: { code: -32000, message: 'missing trie node' } },
+      debug_traceCall: { error: { code: -32000, message: 'no transaction in genesis' } },
+    })[method]
+  await using stage = await open({ node })
+
+  const { json } = await stage.post(
+    rpc('debug_traceCall', [{}, '0x0', { tracer: 'erc7562Tracer', txIndex: '0x0' }]),
+  )
+  assert.equal(json.error.message, 'no transaction in genesis')
 })
 
 test('a node traces a call at the block hash at which it has measured it, and only if the trace is small', async () => {

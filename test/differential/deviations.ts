@@ -168,6 +168,16 @@ export function deviationOf(responses: ResponsePair, more: Deviations = {}): Dev
   return Object.entries({ ...DEVIATIONS, ...more }).find(([, applies]) => applies(responses))?.[0]
 }
 
+/** An upstream gets no struct logs of a whole block that the node has pruned (docs/reference/forwarding.md#unbounded-calls). */
+export const WITH_UPSTREAM: Deviations = {
+  'unbounded-call': (responses) => {
+    const { request, geth, ours } = responses
+    const isOfBlock = request.method.startsWith('debug_traceBlockBy') && asksForStructLogs(request)
+    const isPruned = /historical state/.test(geth.error?.message ?? '')
+    return (isRefusal(ours) && isOfBlock && isPruned) || DEVIATIONS['unbounded-call'](responses)
+  },
+}
+
 /** While all replicas are down, an unbounded call is to be retried (docs/concepts/architecture.md#the-life-of-a-request). */
 export const WITHOUT_REPLICAS: Deviations = {
   'unbounded-call': ({ request, geth, ours, head, gasCap }) =>

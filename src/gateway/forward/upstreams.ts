@@ -184,7 +184,8 @@ export class Upstream {
    */
   async #callWithinBounds(call: ForwardRequest, limits: CallLimits): Promise<ForwardResponse | undefined> {
     const { method, params, mayStream } = call
-    const bound = boundOf({ ...call, blockNumber: call.blockNumber ?? call.head?.head.number }, GAS_CAP)
+    const blockNumber = call.blockNumber ?? call.head?.head.number
+    const bound = boundOf({ ...call, blockNumber, nodeTraceFormat: call.traceFormat }, GAS_CAP)
 
     if (call.isTrusted || bound.kind === 'bounded')
       return this.#call(method, params, { ...limits, mayStream })

@@ -5,7 +5,7 @@
  */
 import { createPrng } from '#base/lib/prng.ts'
 import { accountsAtHead, exitLogs } from '#test/differential/chain.ts'
-import { WITHOUT_REPLICAS } from '#test/differential/deviations.ts'
+import { WITH_UPSTREAM, WITHOUT_REPLICAS } from '#test/differential/deviations.ts'
 import { readFacts } from '#test/differential/facts.ts'
 import { createNodePair } from '#test/differential/node-pair.ts'
 import { batchText, type Request } from '#test/differential/requests.ts'
@@ -81,7 +81,7 @@ async function runCell(
   const { url } = cluster.gateway
   const urls = { geth: bed.client.http, replica: url, gateway: url }
   const attached = { archive: bed.twin.http }
-  const deviations = setup.losesReplicas ? WITHOUT_REPLICAS : {}
+  const deviations = { ...(setup.hasUpstream && WITH_UPSTREAM), ...(setup.losesReplicas && WITHOUT_REPLICAS) }
   try {
     const pair = createNodePair(urls, bed.sides, { attached, deviations })
     for (const request of cell.only === '' ? limitRequests(beforeFeed) : []) {

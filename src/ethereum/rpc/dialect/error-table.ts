@@ -211,6 +211,7 @@ export const ERROR_TABLE: readonly Row[] = [...SERVER, ...MISSING_DATA, ...VALID
 export const HEAD_INDEPENDENT: readonly RegExp[] = [
   /^(invalid argument|missing value for|too many arguments|rlp: |typed transaction too short)/,
   /^maxFeePerBlobGas specified without/,
+  /^(no transaction in genesis|genesis is not traceable)$/,
   /^(invalid (sender|chain id|transaction v, r, s)|oversized data|max initcode size|negative value|nonce has max)/,
   /^(intrinsic gas too low|insufficient gas for floor data|transaction gas limit too high|transaction type not)/,
   /^max (priority )?fee per gas higher than|^(set code tx|EIP-7702 transaction with empty|blob transaction)/,

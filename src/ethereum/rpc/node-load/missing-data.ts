@@ -6,7 +6,12 @@
  * A balance shows whether the node has the state. If it does not, a harmless call of the same method gets the words
  * that the node has for that method.
  */
-import { classifyError, isMissingData } from '#ethereum/rpc/dialect/client-errors.ts'
+import {
+  classifyError,
+  isAboutTheServer,
+  isIndependentOfHead,
+  isMissingData,
+} from '#ethereum/rpc/dialect/client-errors.ts'
 import { quantityText } from '#ethereum/rpc/encode/encode.ts'
 import { needOf, type SelectedBlock } from '#ethereum/rpc/methods/need.ts'
 import { nodeLimits } from './limits.ts'
@@ -35,7 +40,7 @@ const asShortFilter: Harmless = (call) => {
   if (from === undefined) return undefined
 
   const last = Math.min(to, from + nodeLimits.nodeTraceBlocksMax.value)
-  return [{ fromBlock: quantityText(from), toBlock: quantityText(last), fromAddress: [ZERO_ADDRESS] }]
+  return [{ ...(call.params[0] as object), toBlock: quantityText(last) }]
 }
 
 /** For each method, the parameters of a bounded call that reads the same state. */
@@ -88,7 +93,10 @@ export async function missingDataOutcome(
   // The harmless call may succeed, because geth can rebuild a recent state for a trace.
   const outcome = await request(method, harmless)
   if (outcome.error === undefined) return outcome.result === null ? outcome : undefined
-  return lacksData(outcome) ? outcome : balance
+
+  // Keep an error about the parameters that remain the caller's, because the node reports that first.
+  const isInvalid = isIndependentOfHead(outcome.error) && !isAboutTheServer(classifyError(outcome.error))
+  return lacksData(outcome) || isInvalid ? outcome : balance
 }
 
 /**
