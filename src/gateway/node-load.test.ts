@@ -252,6 +252,7 @@ test('an unbounded call at a pruned block gets an error about its parameters fir
     ({
       eth_getBalance: { error: { code: -32000, message: 'missing trie node' } },
       debug_traceCall: { error: { code: -32000, message: 'no transaction in genesis' } },
+      trace_rawTransaction: { error: { code: -32602, message: 'too many arguments, want at most 2' } },
     })[method]
   await using stage = await open({ node })
 
@@ -259,6 +260,9 @@ test('an unbounded call at a pruned block gets an error about its parameters fir
     rpc('debug_traceCall', [{}, '0x0', { tracer: 'erc7562Tracer', txIndex: '0x0' }]),
   )
   assert.equal(json.error.message, 'no transaction in genesis')
+
+  const raw = await stage.post(rpc('trace_rawTransaction', ['0x01', ['trace'], '0x5']))
+  assert.equal(raw.json.error.code, -32602)
 })
 
 test('a node traces a call at the block hash at which it has measured it, and only if the trace is small', async () => {

@@ -24,7 +24,7 @@ const TRANSFER = { to: ZERO_ADDRESS, gas: '0x186a0' }
 type Harmless = (call: NodeCall & { readonly params: readonly unknown[] }) => unknown[] | undefined
 
 const asTransfer: Harmless = ({ params: [, block] }) => [TRANSFER, block]
-const withoutTraces: Harmless = ({ params: [traced] }) => [traced, []]
+const withoutTraces: Harmless = ({ params: [traced, , ...rest] }) => [traced, [], ...rest]
 // reth returns from noopTracer before it looks for the state.
 const withSmallTracer = (call: Parameters<Harmless>[0]): unknown[] =>
   withTraceOptions(call, {
@@ -57,6 +57,7 @@ const HARMLESS: Readonly<Record<string, Harmless>> = {
   trace_call: ({ params: [, , block] }) => [TRANSFER, [], block],
   trace_callMany: ({ params: [, block] }) => [[[TRANSFER, []]], block],
   trace_filter: asShortFilter,
+  trace_rawTransaction: withoutTraces,
   trace_replayTransaction: withoutTraces,
   trace_replayBlockTransactions: withoutTraces,
 }
