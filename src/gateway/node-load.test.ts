@@ -263,6 +263,7 @@ test('an unbounded call at a pruned block gets an error about its parameters fir
 
   const raw = await stage.post(rpc('trace_rawTransaction', ['0x01', ['trace'], '0x5']))
   assert.equal(raw.json.error.code, -32602)
+  assert.ok(!JSON.stringify(stage.received).includes('"0x01"'))
 })
 
 test('a node traces a call at the block hash at which it has measured it, and only if the trace is small', async () => {

@@ -20,11 +20,13 @@ import type { NodeCall, NodeOutcome, NodeRequest } from './workload.ts'
 
 const ZERO_ADDRESS = `0x${'00'.repeat(20)}`
 const TRANSFER = { to: ZERO_ADDRESS, gas: '0x186a0' }
+/** A legacy transaction of 21,000 gas to the zero address, whose signature is valid but has no known key. */
+const SIGNED_TRANSFER = `0xf85f808082520894${'00'.repeat(20)}80801b${`a0${'22'.repeat(32)}`.repeat(2)}`
 
 type Harmless = (call: NodeCall & { readonly params: readonly unknown[] }) => unknown[] | undefined
 
 const asTransfer: Harmless = ({ params: [, block] }) => [TRANSFER, block]
-const withoutTraces: Harmless = ({ params: [traced, , ...rest] }) => [traced, [], ...rest]
+const withoutTraces: Harmless = ({ params: [traced] }) => [traced, []]
 // reth returns from noopTracer before it looks for the state.
 const withSmallTracer = (call: Parameters<Harmless>[0]): unknown[] =>
   withTraceOptions(call, {
@@ -57,7 +59,7 @@ const HARMLESS: Readonly<Record<string, Harmless>> = {
   trace_call: ({ params: [, , block] }) => [TRANSFER, [], block],
   trace_callMany: ({ params: [, block] }) => [[[TRANSFER, []]], block],
   trace_filter: asShortFilter,
-  trace_rawTransaction: withoutTraces,
+  trace_rawTransaction: ({ params: [, , ...rest] }) => [SIGNED_TRANSFER, [], ...rest],
   trace_replayTransaction: withoutTraces,
   trace_replayBlockTransactions: withoutTraces,
 }
