@@ -8,6 +8,7 @@ import { MessageChannel } from 'node:worker_threads'
 import { Channel, type NoMethods } from '#base/io/channel.ts'
 import { createClock } from '#base/io/node/clock/clock.ts'
 import { createMailbox } from '#base/io/node/thread/mailbox.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import {
   type ConnectionMethods,
   createConnectionCount,
@@ -17,10 +18,11 @@ import {
 
 const ADDRESS = { kind: 'gateway', host: '127.0.0.1', port: 0 } as const
 
-async function openPorts(t: TestContext) {
-  const ports = new SharedPorts(createClock())
+async function openPorts(t: TestContext, clock = createClock()) {
+  const ports = new SharedPorts(clock)
   t.after(() => ports.close())
   const port = await ports.listen(ADDRESS, {})
+  let unanswered = 0
 
   /** Adds a thread that sends its name on each connection. One without a name hangs. Returns a function that ends it. */
   const addThread = (name?: string, { isReady = true } = {}) => {
@@ -28,6 +30,8 @@ async function openPorts(t: TestContext) {
     const channel = new Channel<NoMethods, ConnectionMethods>(createMailbox(port1))
     const connections = createConnectionCount()
     if (name !== undefined) {
+      port2.on('message', () => unanswered++)
+      port1.on('message', () => unanswered--)
       const source = receiveConnections(new Channel<ConnectionMethods>(createMailbox(port2)), connections)
       source(ADDRESS, (socket) => socket.resume().write(name))
     }
@@ -46,14 +50,16 @@ async function openPorts(t: TestContext) {
   const servedBy = async (): Promise<string> => {
     const name = String(await once(dial(), 'data'))
     // Let the thread's reply arrive, because until then it gets no other connection.
-    for (let turn = 0; turn < 2; turn++) await setImmediate()
+    do await setImmediate()
+    while (unanswered > 0)
     return name
   }
   return { port, addThread, dial, servedBy }
 }
 
 test('SharedPorts passes each connection to the ready thread that has the fewest', async (t) => {
-  const { addThread, servedBy } = await openPorts(t)
+  // With a real clock, a slow reply would move the offer to the next thread.
+  const { addThread, servedBy } = await openPorts(t, createVirtualClock())
   addThread('a')
   addThread('unready', { isReady: false })
   assert.deepEqual([await servedBy(), await servedBy()], ['a', 'a'])
