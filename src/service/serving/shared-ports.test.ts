@@ -86,10 +86,25 @@ test('SharedPorts keeps a connection waiting while the only thread hangs and is 
   assert.equal(String(await once(socket, 'data')), 'next')
 })
 
-test('SharedPorts binds its port exclusively, and closes connections until it has had a thread', async (t) => {
-  const { port, dial } = await openPorts(t)
+test('SharedPorts keeps a connection waiting for the first thread', async (t) => {
+  const { addThread, dial } = await openPorts(t)
+  const socket = dial()
+  await once(socket, 'connect')
+  await setImmediate()
+
+  addThread('first')
+  assert.equal(String(await once(socket, 'data')), 'first')
+})
+
+test('SharedPorts binds its port exclusively, and closes connections if the first thread is late', async (t) => {
+  const clock = createVirtualClock()
+  const { port, dial } = await openPorts(t, clock)
   await assert.rejects(new SharedPorts(createClock()).listen({ ...ADDRESS, port }, {}), {
     code: 'net/port-in-use',
   })
-  assert.equal(await text(dial()), '')
+
+  const early = dial()
+  await once(early, 'connect')
+  await clock.advance(5_000)
+  assert.deepEqual([await text(early), await text(dial())], ['', ''])
 })

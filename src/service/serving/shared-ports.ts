@@ -22,6 +22,11 @@ import { threadLimits } from './limits.ts'
 
 /** How long a connection waits for the thread to which it was offered, before it is offered to the next. */
 const OFFER_MS = 10
+/**
+ * How long connections wait for the first thread. A load balancer may not have noticed a restart before then, and cannot
+ * retry a request whose connection was accepted and closed.
+ */
+const START_MS = 5_000
 /** The most connections in one batch. */
 const BATCH_MAX = 64
 /** Time for the waiting connections to reach a thread when the ports close. */
@@ -65,14 +70,16 @@ export class SharedPorts {
   )
   #nextOffer: Timer | undefined
   #hasServed = false
+  /** Set while connections may wait for the first thread. */
+  #starting: Timer | undefined
 
   constructor(clock: Clock) {
     this.#clock = clock
   }
 
   /**
-   * Starts listening, and returns the bound port. Until the first thread is added, which may take as long as the
-   * conversion of a store, connections are closed at once.
+   * Starts listening, and returns the bound port. Connections wait briefly for the first thread. If that takes
+   * longer, as during the conversion of a store, they are closed at once until it is added.
    *
    * @throws Fault net/port-in-use, net/listen-failed
    */
@@ -82,6 +89,11 @@ export class SharedPorts {
   ): Promise<number> {
     const external = await externalAddressOf(address.host, settings)
     const port = await listenAt(this.#createServer(address.kind), address)
+    this.#starting ??= this.#clock.after(START_MS, () => {
+      this.#starting = undefined
+      if (!this.#hasServed) this.#closeWaiting()
+    })
+
     if (external !== undefined)
       await listenAt(this.#createServer(address.kind), { kind: address.kind, host: external, port })
     return port
@@ -98,17 +110,23 @@ export class SharedPorts {
   /** Stops listening, and closes the connections that no thread takes in time. */
   async close(): Promise<void> {
     for (const server of this.#servers.splice(0)) server.close()
+    this.#starting?.cancel()
 
     const untilMs = this.#clock.nowMs() + FLUSH_MS
     while (this.#waiting.size > 0 && this.#clock.nowMs() < untilMs) await this.#clock.sleep(FLUSH_POLL_MS)
-    while (this.#waiting.size > 0) this.#waiting.take()?.socket.destroy()
+    this.#closeWaiting()
     this.#nextOffer?.cancel()
+  }
+
+  #closeWaiting(): void {
+    while (this.#waiting.size > 0) this.#waiting.take()?.socket.destroy()
   }
 
   #createServer(kind: PortKind): Server {
     const server = createServer({ noDelay: true, pauseOnConnect: true }, (socket) => {
       const caller = toCallerKey(callerAddress(socket.remoteAddress ?? ''))
-      if (this.#hasServed && this.#waiting.add(caller, { socket, kind })) this.#offer()
+      const mayWait = this.#hasServed || this.#starting !== undefined
+      if (mayWait && this.#waiting.add(caller, { socket, kind })) this.#offer()
       else socket.destroy()
     })
     this.#servers.push(server)
