@@ -266,6 +266,18 @@ test('an unbounded call at a pruned block gets an error about its parameters fir
   assert.ok(!JSON.stringify(stage.received).includes('"0x01"'))
 })
 
+test('trace_rawTransaction with a block is rejected in the words of a node that takes none, even if it has the state', async () => {
+  const error = { code: -32602, message: 'too many arguments, want at most 2' }
+  const node: Node = (method, params) =>
+    method === 'trace_rawTransaction' && params.length > 2 ? { error } : undefined
+  await using stage = await open({ node })
+
+  const { json } = await stage.post(rpc('trace_rawTransaction', ['0x01', ['trace'], '0x5']))
+
+  assert.deepEqual(json.error, error)
+  assert.ok(!JSON.stringify(stage.received).includes('"0x01"'))
+})
+
 test('a node traces a call at the block hash at which it has measured it, and only if the trace is small', async () => {
   for (const frameBytes of [2 ** 25, 2 ** 25 + 1]) {
     const node: Node = (_, [, , options]) =>

@@ -14,6 +14,7 @@ import {
 } from '#ethereum/rpc/dialect/client-errors.ts'
 import { quantityText } from '#ethereum/rpc/encode/encode.ts'
 import { needOf, type SelectedBlock } from '#ethereum/rpc/methods/need.ts'
+import { CODE } from '#ethereum/rpc/server/errors.ts'
 import { nodeLimits } from './limits.ts'
 import { withTraceOptions } from './trace-options.ts'
 import type { NodeCall, NodeOutcome, NodeRequest } from './workload.ts'
@@ -90,7 +91,7 @@ export async function missingDataOutcome(
   }
 
   const balance = await request('eth_getBalance', [ZERO_ADDRESS, selector])
-  if (!lacksData(balance)) return undefined
+  if (!lacksData(balance)) return rejectionOfBlock(method, harmless, request)
   if (harmless === undefined) return balance
 
   // The harmless call may succeed, because geth can rebuild a recent state for a trace.
@@ -100,6 +101,21 @@ export async function missingDataOutcome(
   // Keep an error about the parameters that remain the caller's, because the node reports that first.
   const isInvalid = isIndependentOfHead(outcome.error) && !isAboutTheServer(classifyError(outcome.error))
   return lacksData(outcome) || isInvalid ? outcome : balance
+}
+
+/**
+ * Returns the error of a node whose `trace_rawTransaction` takes no block. Such a node rejects the call whichever
+ * states it has, so the response must not depend on them.
+ */
+async function rejectionOfBlock(
+  method: string,
+  harmless: unknown[] | undefined,
+  request: NodeRequest,
+): Promise<NodeOutcome | undefined> {
+  if (method !== 'trace_rawTransaction' || harmless?.[2] === undefined) return undefined
+
+  const outcome = await request(method, harmless)
+  return outcome.error?.code === CODE.invalidParams ? outcome : undefined
 }
 
 /**
