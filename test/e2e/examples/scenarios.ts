@@ -90,6 +90,9 @@ const CLUSTER_FILE: Scenario = {
     { run: /^drover config show .*--config/, with: { node1: 'node2' }, prints: /--datadir/ },
     { start: /^drover run$/, keep: 'run', until: HAS_STATE() },
     { run: /^drover doctor$/ },
+    {
+      until: `sleep 1; drover status >status; cat status; grep -q '^Proving blocks on a local store' status`,
+    },
     { run: /^drover status( --members| --watch)?$/, prints: /^Healthy/ },
     { run: /^drover status --json$/, prints: /"verdict"/ },
 
