@@ -8,7 +8,7 @@
  */
 import { fromUtf8 } from '#base/lib/bytes.ts'
 import { isPlainObject } from '#ethereum/rpc/decode/go-struct.ts'
-import { createLogMatcher, type LogCriteria } from '#ethereum/rpc/subscriptions/machine/logs.ts'
+import { type LogCriteria, LogMatcher } from '#ethereum/rpc/subscriptions/machine/logs.ts'
 
 /** The parameters of the shared subscription. */
 export const ALL_PENDING_LOGS = '["pendingLogs"]'
@@ -21,7 +21,7 @@ const BLOCK = /^(0x[\da-fA-F]{1,16}|earliest|finalized|safe|latest|pending)$/
 
 /** The subscribers of the shared subscription, by their filters. */
 export class PendingLogFilters<Reader> {
-  readonly #matcher = createLogMatcher()
+  readonly #matcher = new LogMatcher()
   readonly #readers = new Map<string, Reader>()
   #lastId = 0
 

@@ -40,11 +40,11 @@ import {
 import { type Backpressure, Broadcast, type BroadcastEvent, type OwnerQueue } from './broadcast.ts'
 import { type Cursor, cursorAt, isAheadOf, isFinalizedPast, NO_EVENT } from './resume/cursor.ts'
 import { RESUME_RESPONSE_MS, subscriptionLimits } from './limits.ts'
-import { createMachine } from './machine.ts'
+import { blockDataFrom, createMachine, type ReadBlockData } from './machine.ts'
 import type { EventMetrics } from './metrics.ts'
 import { type BodyRequester, type BlockReader, createBlockReader } from './read-block.ts'
 import { replay } from './resume/replay.ts'
-import { shareReads } from './resume/shared-reads.ts'
+import { type SharedReads, shareReads } from './resume/shared-reads.ts'
 import { createHeadPaths, type HeadPaths } from './head-paths.ts'
 import { StateStream } from './state-changes/stream.ts'
 
@@ -175,7 +175,7 @@ class EventSystem implements ChainEvents {
    * and filters use `#blocks`, since their callers can try again.
    */
   readonly #liveBlocks: BlockReader
-  readonly #missedBlocks: Pick<BlockReader, 'part'>
+  readonly #missedBlocks: SharedReads
   readonly #paths: HeadPaths
 
   readonly #consumers = new Map<string, Entry>()
@@ -216,7 +216,7 @@ class EventSystem implements ChainEvents {
 
     this.#blocks = createBlockReader(deps, scope.signal)
     this.#liveBlocks = createBlockReader(deps, scope.signal, 'wait')
-    this.#missedBlocks = shareReads(this.#blocks, deps.clock)
+    this.#missedBlocks = shareReads(blockDataFrom(this.#blocks), deps.clock)
     this.#paths = createHeadPaths(this.#blocks)
 
     // Create the stream of state changes. Its requests must go to a member that stores the `state`.
@@ -245,7 +245,7 @@ class EventSystem implements ChainEvents {
 
     this.#dispatch = createMachine(
       createSubscriptions(),
-      { blocks: this.#liveBlocks, scope },
+      { read: blockDataFrom(this.#liveBlocks), clock, scope },
       {
         notify: (effect) => this.#notify(effect),
         lose: (effect) => this.#lose(effect),
@@ -345,6 +345,7 @@ class EventSystem implements ChainEvents {
 
   served(head: HeadContext): void {
     this.#servedHead = head
+    this.#missedBlocks.sweep()
     this.stateChanges.served(servedPositionOf(head))
     this.#inbox.push(servedPositionOf(head))
     this.#processInbox()
@@ -485,8 +486,8 @@ class EventSystem implements ChainEvents {
   ): Promise<boolean> {
     const { clock } = this.#deps
     const startMs = clock.nowMs()
-    const part: BlockReader['part'] = async (...of) =>
-      this.#consumers.has(id) ? this.#missedBlocks.part(...of) : undefined
+    const read: ReadBlockData = async (...of) =>
+      this.#consumers.has(id) ? this.#missedBlocks.read(...of) : undefined
 
     const notifyOpen: Consumer['notify'] = (result, at) => {
       if (!this.#consumers.has(id)) return undefined
@@ -502,7 +503,7 @@ class EventSystem implements ChainEvents {
       return undefined
     }
 
-    return replay(missed, notifyOpen, { blocks: { part }, paths: this.#paths, scope: this.#scope })
+    return replay(missed, notifyOpen, { read, paths: this.#paths, clock, scope: this.#scope })
   }
 
   close(id: string): void {
@@ -543,7 +544,7 @@ class EventSystem implements ChainEvents {
   }
 
   /**
-   * Sends fresh cursors. Call it only while no event is waiting for its block to be read, because a cursor
+   * Sends fresh cursors. Call it only while no event is waiting to be read or matched, because a cursor
    * must not overtake an event.
    */
   #renewCursors(): void {

@@ -1,11 +1,15 @@
 /**
  * Drives the state machine that turns changes of the served head into events for subscribers
  * (machine/subscriptions.ts). The machine does no I/O, but returns *effects*, which this file performs:
- * reading a block, notifying subscribers, and reporting those that were closed because they would miss an
+ * reading a block, pausing between time slices, notifying subscribers, and reporting those that were closed because they would miss an
  * event.
  */
 import { unreachable } from '#base/lib/assert.ts'
 import type { Scope } from '#base/lib/scope.ts'
+import type { Clock } from '#base/io/clock.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { BlockData } from '#ethereum/rpc/subscriptions/machine/block-data.ts'
+import type { BlockPart } from '#ethereum/rpc/subscriptions/machine/event-queue.ts'
 import {
   isWaiting,
   step,
@@ -15,17 +19,20 @@ import {
 } from '#ethereum/rpc/subscriptions/machine/subscriptions.ts'
 import type { BlockReader } from './read-block.ts'
 
+/** Reads a block's header or receipts. Resolves with undefined if no member has them. */
+export type ReadBlockData = (block: BlockHash, part: BlockPart) => Promise<BlockData | undefined>
+
 export interface MachineEvents {
   readonly notify: (effect: SubscriptionEffect & { readonly kind: 'notify' }) => void
   readonly lose: (effect: SubscriptionEffect & { readonly kind: 'lose' }) => void
-  /** Called after an input if no event is waiting for its block to be read. */
+  /** Called after an input if no event is waiting to be read or matched. */
   readonly idle?: () => void
 }
 
 /** Returns the function that feeds an input to the state machine, and performs the resulting effects. */
 export function createMachine(
   state: Subscriptions,
-  { blocks, scope }: { readonly blocks: Pick<BlockReader, 'part'>; readonly scope: Scope },
+  { read, clock, scope }: { readonly read: ReadBlockData; readonly clock: Clock; readonly scope: Scope },
   events: MachineEvents,
 ): (input: SubscriptionInput) => void {
   const inputs: SubscriptionInput[] = []
@@ -35,12 +42,17 @@ export function createMachine(
       case 'read': {
         const { block, part } = effect
         return scope.spawn(`read the ${part} of a block`, async (signal) => {
-          const json = await blocks.part(block.hash, part)
+          const data = await read(block.hash, part)
           signal.throwIfAborted() // a read that a shutdown has interrupted does not mean that the block is unreadable
           const of = { block: block.hash, part }
-          dispatch(json === undefined ? { kind: 'unreadable', ...of } : { kind: 'read', ...of, json })
+          dispatch(data === undefined ? { kind: 'unreadable', ...of } : { kind: 'read', ...of, data })
         })
       }
+      case 'pause':
+        return scope.spawn('continue to match events', async (signal) => {
+          await clock.sleep(0, signal)
+          dispatch({ kind: 'continued' })
+        })
       case 'notify':
         return events.notify(effect)
       case 'lose':
@@ -67,4 +79,12 @@ export function createMachine(
   }
 
   return dispatch
+}
+
+/** Adapts a reader of JSON text to the state machine. */
+export function blockDataFrom(blocks: Pick<BlockReader, 'part'>): ReadBlockData {
+  return async (block, part) => {
+    const json = await blocks.part(block, part)
+    return json === undefined ? undefined : new BlockData(json)
+  }
 }

@@ -1,128 +1,169 @@
 /**
  * Matches the logs of a block against the filters of `logs` subscriptions, which are called *consumers* here.
  *
- * Consumers with equal criteria form a group. Each log is compared only with the groups that filter by its
- * address or by no address, so many subscribers to a few contracts are cheap.
+ * Consumers with equal criteria form a *group*. Each group is indexed by its terms at one position, its *anchor*, so a block
+ * costs nothing for the groups whose anchor it lacks. The other groups are looked up in the block's own index (log-index.ts),
+ * so a poor anchor costs a few lookups, and never a scan of the block.
  */
 import { textKey } from '#ethereum/chain/codec/map-key.ts'
-import type { EventResult, Matcher } from './event-queue.ts'
+import type { BlockData } from './block-data.ts'
+import type { BlockEvent, EventResult, Matcher, Recipients } from './event-queue.ts'
+import {
+  accepts,
+  type LogIndex,
+  type LogTerms,
+  type Pattern,
+  patternOf,
+  type Postings,
+  termsOf,
+} from './log-index.ts'
+import { TermIndex } from './term-index.ts'
+import { LOG_UNITS, unitsOfText, type Work } from './work.ts'
 
-/** The filter of a log consumer. Hex is in lower case. */
-export interface LogCriteria {
-  /** Alternatives; an empty list matches any address. */
-  readonly addresses: readonly string[]
-  /** Alternatives for each position; an empty list matches any topic. A log must have every position. */
-  readonly topics: readonly (readonly string[])[]
+/** The positions, from the one whose terms tend to be rarest: topics 3 to 1, the address, and the event's signature. */
+const RAREST_FIRST = [4, 3, 2, 0, 1]
+/** The most logs in one delivery, because a delivery is encoded without a pause. */
+const DELIVERY_LOGS_MAX = 512
+
+/** The filter of a log consumer. */
+export interface LogCriteria extends LogTerms {
   /** Logs of blocks outside these bounds are not delivered, including removed logs. */
   readonly fromBlock?: number | undefined
   readonly toBlock?: number | undefined
 }
 
-/** The fields of a log in JSON that are read here. */
-interface Log {
-  readonly address: string
-  readonly topics: readonly string[]
-  readonly logIndex: string
-}
-
 interface Group {
-  readonly criteria: LogCriteria
-  /**
-   * The criteria's topics as sets, because a caller may list thousands and every log is compared with them.
-   */
-  readonly topics: readonly ReadonlySet<string>[]
+  readonly key: string
+  readonly pattern: Pattern
+  readonly fromBlock: number
+  readonly toBlock: number
+  /** Undefined if the group has only wildcards. */
+  readonly anchor: number | undefined
   readonly ids: Set<string>
 }
 
-const ANY_ADDRESS = ''
-
-interface LogMatcher extends Matcher<LogCriteria> {
-  /** Lists the consumers whose addresses and topics match one log, whatever its block. */
-  idsMatching(log: Pick<Log, 'address' | 'topics'>): string[]
+/** The groups that match exactly these logs of a block. */
+interface Selection {
+  readonly numbers: readonly number[]
+  readonly groups: Group[]
 }
 
-/** Creates a matcher without consumers. */
-export function createLogMatcher(): LogMatcher {
-  const groups = new Map<string, Group>()
-  const groupOf = new Map<string, string>()
-  const byAddress = new Map<string, Set<Group>>()
+/** The consumers of logs. */
+export class LogMatcher implements Matcher<LogCriteria> {
+  readonly #groups = new Map<string, Group>()
+  readonly #groupOf = new Map<string, Group>()
+  /** For each position, the groups that are anchored there. */
+  readonly #anchored = RAREST_FIRST.map(() => new TermIndex<Group>())
+  readonly #unanchored = new Set<Group>()
 
-  const addressesOf = ({ addresses }: LogCriteria): readonly string[] =>
-    addresses.length === 0 ? [ANY_ADDRESS] : addresses
+  add(id: string, criteria: LogCriteria): void {
+    const { addresses, topics, fromBlock, toBlock } = criteria
+    const key = textKey(JSON.stringify([addresses, topics, fromBlock, toBlock]))
+    const group = this.#groups.getOrInsertComputed(key, () => this.#createGroup(key, criteria))
+    group.ids.add(id)
+    this.#groupOf.set(id, group)
+  }
 
-  const createGroup = (criteria: LogCriteria): Group => {
-    const topics = criteria.topics.map((any) => new Set(any))
-    const group = { criteria, topics, ids: new Set<string>() }
-    for (const address of addressesOf(criteria)) {
-      const candidates = byAddress.get(address) ?? new Set()
-      byAddress.set(address, candidates.add(group))
+  delete(id: string): void {
+    const group = this.#groupOf.get(id) as Group
+    this.#groupOf.delete(id)
+    group.ids.delete(id)
+    if (group.ids.size > 0) return
+
+    const { key, anchor, pattern } = group
+    this.#groups.delete(key)
+    if (anchor === undefined) this.#unanchored.delete(group)
+    else this.#anchored[anchor]?.delete(group, pattern[anchor] ?? [])
+  }
+
+  /** Lists the consumers whose addresses and topics match one log, whatever its block. */
+  idsMatching(log: Parameters<typeof termsOf>[0]): string[] {
+    const terms = termsOf(log)
+    const anchored = terms.flatMap((term, position) => [...(this.#anchored[position]?.get(term) ?? [])])
+    return [...this.#unanchored, ...anchored]
+      .filter(({ pattern }) => accepts(pattern, terms))
+      .flatMap(({ ids }) => [...ids])
+  }
+
+  *match({ block, isRemoved }: BlockEvent, data: BlockData, recipients: Recipients): Work {
+    const { logs } = yield* data.indexed()
+    const selections = yield* this.#select(logs, block.number)
+
+    const encoded = new Map<number, EventResult>()
+    let units = 0
+    const encode = (number: number): EventResult => {
+      const json = logs.jsonOf(number, isRemoved)
+      units += LOG_UNITS + unitsOfText(json.length)
+      return { json, logIndex: logs.logIndexOf(number) }
     }
+
+    for (const { numbers, groups } of selections)
+      for (let at = 0; at < numbers.length; at += DELIVERY_LOGS_MAX) {
+        const some = numbers.slice(at, at + DELIVERY_LOGS_MAX)
+        const results = some.map((number) => encoded.getOrInsertComputed(number, encode))
+
+        // List the consumers anew for each delivery, because some may have been closed during a pause.
+        const ids = groups.flatMap((group) => [...group.ids])
+        units += recipients.deliver(ids, results)
+        yield units
+        units = 0
+      }
+  }
+
+  /**
+   * Finds the logs of each group. Groups that match the same logs share one list, because thousands of groups may match
+   * thousands of logs.
+   */
+  *#select(logs: LogIndex, blockNumber: number): Work<Iterable<Selection>> {
+    const candidates: Iterable<readonly [Group, Postings?]>[] = [
+      this.#unanchored.values().map((group) => [group] as const),
+    ]
+    for (const [position, groups] of this.#anchored.entries())
+      candidates.push(yield* groups.join(logs.postingsAt(position)))
+
+    const selections = new Map<string, Selection>()
+    for (const some of candidates)
+      for (const [group, known] of some) {
+        const isInBounds = group.fromBlock <= blockNumber && blockNumber <= group.toBlock
+        const numbers = isInBounds ? yield* logs.select(group.pattern, known) : []
+        if (numbers.length > 0) {
+          const key = textKey(rangesOf(numbers))
+          selections.getOrInsertComputed(key, () => ({ numbers, groups: [] })).groups.push(group)
+        }
+        yield 1 + numbers.length
+      }
+    return selections.values()
+  }
+
+  #createGroup(key: string, criteria: LogCriteria): Group {
+    const { fromBlock = 0, toBlock = Number.POSITIVE_INFINITY } = criteria
+    const pattern = patternOf(criteria)
+    const anchor = this.#anchorOf(pattern)
+    const group = { key, pattern, fromBlock, toBlock, anchor, ids: new Set<string>() }
+
+    if (anchor === undefined) this.#unanchored.add(group)
+    else this.#anchored[anchor]?.add(group, pattern[anchor] ?? [])
     return group
   }
 
-  const removeGroup = (group: Group): void => {
-    for (const address of addressesOf(group.criteria)) {
-      const candidates = byAddress.get(address)
-      candidates?.delete(group)
-      if (candidates?.size === 0) byAddress.delete(address)
+  /**
+   * Chooses the position whose terms have the fewest groups so far. So if filters share a token or an event, and differ in a
+   * wallet, they are anchored at the wallet, whichever position that has.
+   */
+  #anchorOf(pattern: Pattern): number | undefined {
+    let anchor: number | undefined
+    let fewest = Number.POSITIVE_INFINITY
+    for (const position of RAREST_FIRST) {
+      const terms = pattern[position]
+      if (terms === undefined || terms.size === 0) continue
+
+      let groups = 0
+      for (const term of terms) groups = Math.max(groups, this.#anchored[position]?.get(term)?.size ?? 0)
+      if (groups >= fewest) continue
+      anchor = position
+      fewest = groups
     }
-  }
-
-  return {
-    add(id, { addresses, topics, fromBlock, toBlock }) {
-      const criteria = { addresses: [...new Set(addresses)], topics, fromBlock, toBlock }
-      const key = textKey(JSON.stringify(criteria))
-      const group = groups.get(key) ?? createGroup(criteria)
-      group.ids.add(id)
-      groups.set(key, group)
-      groupOf.set(id, key)
-    },
-    delete(id) {
-      const key = groupOf.get(id) as string
-      const group = groups.get(key) as Group
-      groupOf.delete(id)
-      group.ids.delete(id)
-      if (group.ids.size > 0) return
-
-      groups.delete(key)
-      removeGroup(group)
-    },
-    idsMatching(log) {
-      const candidates = [log.address, ANY_ADDRESS].flatMap((at) => [...(byAddress.get(at) ?? [])])
-      return candidates.filter((group) => hasTopics(group, log)).flatMap(({ ids }) => [...ids])
-    },
-    match({ block, isRemoved }, json, isDue) {
-      // Index the logs by address, and find the groups that filter by one of these addresses or by none.
-      const logs = logsIn(json)
-      const indexesAt = Map.groupBy(logs.keys(), (i) => (logs[i] as Log).address)
-      if (logs.length > 0) indexesAt.set(ANY_ADDRESS, [...logs.keys()])
-      const candidates = new Set([...indexesAt.keys()].flatMap((at) => [...(byAddress.get(at) ?? [])]))
-
-      const encoded: EventResult[] = []
-      const resultAt = (i: number): EventResult =>
-        (encoded[i] ??= {
-          json: JSON.stringify({ ...logs[i], removed: isRemoved }),
-          logIndex: Number(logs[i]?.logIndex),
-        })
-
-      // Let groups that match the same logs share one list of results, because thousands of groups may match
-      // thousands of logs.
-      const deliveries = new Map<string, { readonly ids: string[]; readonly results: EventResult[] }>()
-      for (const group of candidates) {
-        const matching = addressesOf(group.criteria)
-          .flatMap((address) => indexesAt.get(address) ?? [])
-          .filter((i) => matches(group, logs[i] as Log, block.number))
-          .sort((a, b) => a - b)
-        if (matching.length === 0) continue
-
-        const key = rangesOf(matching)
-        const delivery = deliveries.get(key) ?? { ids: [], results: matching.map(resultAt) }
-        deliveries.set(key, delivery)
-        for (const id of group.ids) if (isDue(id)) delivery.ids.push(id)
-      }
-
-      return [...deliveries.values()]
-    },
+    return anchor
   }
 }
 
@@ -134,19 +175,4 @@ function rangesOf(numbers: readonly number[]): string {
     else if (numbers[i + 1] !== number + 1) text += `-${number}`
   })
   return text
-}
-
-function logsIn(receipts: string): readonly Log[] {
-  return (JSON.parse(receipts) as readonly { readonly logs: readonly Log[] }[]).flatMap(({ logs }) => logs)
-}
-
-function matches(group: Group, log: Log, number: number): boolean {
-  const { fromBlock, toBlock } = group.criteria
-  if (number < (fromBlock ?? 0) || number > (toBlock ?? Number.POSITIVE_INFINITY)) return false
-  return hasTopics(group, log)
-}
-
-function hasTopics({ topics }: Group, log: Pick<Log, 'topics'>): boolean {
-  if (topics.length > log.topics.length) return false
-  return topics.every((any, i) => any.size === 0 || any.has(log.topics[i] as string))
 }

@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import * as fc from 'fast-check'
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { HeadChange } from '#ethereum/chain/block/head-move.ts'
+import { BlockData } from './block-data.ts'
 import type { BlockPart } from './event-queue.ts'
 import type { ServedMove, ServedPosition } from './served-move.ts'
 import {
@@ -75,6 +76,7 @@ function createRig(consumers: Readonly<Record<string, SubscriptionFilter>> = {})
     for (const effect of step(view, input)) {
       if (effect.kind === 'read') reads.push(effect)
       else if (effect.kind === 'lose') lost.push(effect)
+      else if (effect.kind === 'pause') take({ kind: 'continued' })
       else
         for (const id of effect.ids) received.get(id)?.push(...effect.results.map(({ json }) => short(json)))
     }
@@ -99,7 +101,7 @@ function createRig(consumers: Readonly<Record<string, SubscriptionFilter>> = {})
           kind: 'read',
           part: read.part,
           block: read.block.hash,
-          json: partOf(read.part, read.block.hash),
+          data: new BlockData(partOf(read.part, read.block.hash)),
         })
     },
   }
@@ -186,7 +188,7 @@ test('step emits a removed log that differs from the original only in `removed`'
           kind: 'read',
           part: effect.part,
           block: effect.block.hash,
-          json: partOf('receipts', effect.block.hash),
+          data: new BlockData(partOf('receipts', effect.block.hash)),
         })
   }
   take({ kind: 'opened', id: 'a', filter: { ...ALL_LOGS, addresses: ['0x01'] } as SubscriptionFilter })
@@ -258,7 +260,12 @@ test('step closes only the consumers that wait for an unreadable block', () => {
   rig.open('young', ALL_LOGS)
   rig.take({ kind: 'unreadable', block: '1' as BlockHash, part: 'receipts' })
   rig.reads.splice(0)
-  rig.take({ kind: 'read', block: '1' as BlockHash, part: 'header', json: partOf('header', '1') })
+  rig.take({
+    kind: 'read',
+    block: '1' as BlockHash,
+    part: 'header',
+    data: new BlockData(partOf('header', '1')),
+  })
   rig.move(chainOf('0 1'), chainOf('0 1 2'))
   rig.response()
   assert.deepEqual(rig.lost, [{ kind: 'lose', ids: ['logs'], reason: 'unreadable' }])
@@ -337,7 +344,7 @@ test("step delivers each consumer's events in order, however late the blocks are
               kind: 'read',
               part: read.part,
               block: read.block.hash,
-              json: partOf(read.part, read.block.hash),
+              data: new BlockData(partOf(read.part, read.block.hash)),
             })
         }
       }
@@ -349,6 +356,6 @@ test("step delivers each consumer's events in order, however late the blocks are
 
 test('the cache keeps only recent headers, however small they are', () => {
   const { cache } = createSubscriptions()
-  for (let i = 0; i <= CACHE_ENTRIES_MAX; i++) cache.set(String(i), '{}')
-  assert.deepEqual([cache.get('0'), cache.get('1')], [undefined, '{}'])
+  for (let i = 0; i <= CACHE_ENTRIES_MAX; i++) cache.set(String(i), new BlockData('{}'))
+  assert.deepEqual([cache.get('0'), cache.get('1')?.json], [undefined, '{}'])
 })

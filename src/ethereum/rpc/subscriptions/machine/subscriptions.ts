@@ -8,14 +8,19 @@
  * arrive. Each consumer therefore receives its events in order, without gaps or duplicates, and kinds do not
  * wait for each other. A consumer receives the events of every move after it was opened, even if older moves
  * are still waiting for their blocks.
+ *
+ * One step does at most a time slice of work for each kind. If more remains, the kind *pauses* until the driver continues it.
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { BlockData } from './block-data.ts'
 import { type BlockEvent, EventQueue, type BlockPart, type Delivery, type Matcher } from './event-queue.ts'
-import { createLogMatcher, type LogCriteria } from './logs.ts'
+import { type LogCriteria, LogMatcher } from './logs.ts'
+import { type ReceiptCriteria, ReceiptMatcher } from './receipts.ts'
 import { type ServedMove, reportedBlocks } from './served-move.ts'
+import { SLICE_UNITS } from './work.ts'
 
 /** Size limit of the headers and receipts that are cached for later events about the same block. */
-export const CACHE_CHARACTERS_MAX = 16 * 1024 * 1024
+const CACHE_CHARACTERS_MAX = 16 * 1024 * 1024
 /**
  * The most entries in that cache. Headers are so small that the size limit alone would keep them for days.
  */
@@ -35,14 +40,18 @@ export type SubscriptionInput =
   | ({ readonly kind: 'moved' } & ServedMove)
   /** The served head has moved, and the blocks in between are unknown. */
   | { readonly kind: 'jumped' }
-  /** The result of a `read` effect, as JSON text. */
-  | { readonly kind: 'read'; readonly block: BlockHash; readonly part: BlockPart; readonly json: string }
+  /** The result of a `read` effect. */
+  | { readonly kind: 'read'; readonly block: BlockHash; readonly part: BlockPart; readonly data: BlockData }
   /** A `read` effect failed: no member has this block any more. */
   | { readonly kind: 'unreadable'; readonly block: BlockHash; readonly part: BlockPart }
+  /** The response to a `pause` effect. */
+  | { readonly kind: 'continued' }
 
 export type SubscriptionEffect =
   /** Requests block data. The driver must respond exactly once, with `read` or `unreadable`. */
   | { readonly kind: 'read'; readonly block: BlockRef; readonly part: BlockPart }
+  /** Work remains. The driver must let other tasks run, and then respond exactly once, with `continued`. */
+  | { readonly kind: 'pause' }
   | ({ readonly kind: 'notify'; readonly event: BlockEvent } & Delivery)
   /** These consumers would miss an event and have already been closed. */
   | { readonly kind: 'lose'; readonly ids: readonly string[]; readonly reason: LossReason }
@@ -60,6 +69,8 @@ export interface Subscriptions {
   readonly cache: BlockPartCache
   /** Keys of the reads in flight. */
   readonly pendingReads: Set<string>
+  /** The queues that have used up their time slice. */
+  readonly paused: Set<EventQueue<never>>
   /** Sequence number of the last move. */
   move: number
 }
@@ -68,11 +79,12 @@ export function createSubscriptions(cacheCharactersMax = CACHE_CHARACTERS_MAX): 
   return {
     queues: {
       headers: new EventQueue(createHeaderMatcher(), 'header'),
-      logs: new EventQueue(createLogMatcher(), 'receipts'),
-      receipts: new EventQueue(createReceiptMatcher(), 'receipts'),
+      logs: new EventQueue(new LogMatcher(), 'receipts'),
+      receipts: new EventQueue(new ReceiptMatcher(), 'receipts'),
     },
     cache: new BlockPartCache(cacheCharactersMax),
     pendingReads: new Set(),
+    paused: new Set(),
     move: 0,
   }
 }
@@ -100,13 +112,16 @@ export function step(state: Subscriptions, input: SubscriptionInput): Subscripti
       break
     case 'read':
       state.pendingReads.delete(keyOf(input.part, input.block))
-      state.cache.set(keyOf(input.part, input.block), input.json)
+      state.cache.set(keyOf(input.part, input.block), input.data)
       break
     case 'unreadable':
       state.pendingReads.delete(keyOf(input.part, input.block))
       for (const queue of queues)
         if (queue.part === input.part && queue.next()?.block.hash === input.block)
           lose(queue.closeDue(), 'unreadable', effects)
+      break
+    case 'continued':
+      state.paused.clear()
       break
   }
 
@@ -130,25 +145,36 @@ export function isWaiting({ queues }: Subscriptions): boolean {
   return Object.values(queues).some((queue) => queue.size() > 0)
 }
 
-/** Emits every event whose block is cached, and requests the block of the first event that must wait. */
+/** Emits the events whose blocks are cached, for one time slice, and requests the block of the first event that must wait. */
 function advance(
-  { cache, pendingReads }: Subscriptions,
+  { cache, pendingReads, paused }: Subscriptions,
   queue: EventQueue<never>,
   effects: SubscriptionEffect[],
 ): void {
   const { part } = queue
+  let unitsLeft = SLICE_UNITS
+
   for (let event = queue.next(); event !== undefined; event = queue.next()) {
-    const { block } = event
-    const json = cache.get(keyOf(part, block.hash))
-    if (json !== undefined) {
-      for (const delivery of queue.dequeue(json)) effects.push({ kind: 'notify', event, ...delivery })
-      continue
+    if (paused.has(queue)) return
+
+    if (!queue.isMatching()) {
+      const key = keyOf(part, event.block.hash)
+      const data = cache.get(key)
+      if (data === undefined) {
+        if (!pendingReads.has(key)) effects.push({ kind: 'read', block: event.block, part })
+        pendingReads.add(key)
+        return
+      }
+      queue.begin(data)
     }
 
-    const key = keyOf(part, block.hash)
-    if (!pendingReads.has(key)) effects.push({ kind: 'read', block, part })
-    pendingReads.add(key)
-    return
+    const { deliveries, units } = queue.match(unitsLeft)
+    for (const delivery of deliveries) effects.push({ kind: 'notify', event, ...delivery })
+
+    unitsLeft -= units
+    if (unitsLeft > 0) continue
+    if (paused.size === 0) effects.push({ kind: 'pause' })
+    paused.add(queue)
   }
 }
 
@@ -166,82 +192,47 @@ function createHeaderMatcher(): Matcher<unknown> {
   return {
     add: (id) => void all.add(id),
     delete: (id) => void all.delete(id),
-    match: (_event, json, isDue) => [{ ids: [...all].filter(isDue), results: [{ json }] }],
-  }
-}
-
-interface ReceiptCriteria {
-  /** Hashes in lower case; an empty list means all transactions. */
-  readonly transactions: readonly string[]
-}
-
-/**
- * Matcher for `transactionReceipts` subscriptions. A consumer receives one result per new head, with all its
- * receipts or those of selected transactions.
- */
-function createReceiptMatcher(): Matcher<ReceiptCriteria> {
-  const all = new Set<string>()
-  const filtered = new Map<string, ReadonlySet<string>>()
-  return {
-    add(id, { transactions }) {
-      if (transactions.length === 0) all.add(id)
-      else filtered.set(id, new Set(transactions))
-    },
-    delete(id) {
-      all.delete(id)
-      filtered.delete(id)
-    },
-    match(_, json, isDue) {
-      if (json === '[]') return []
-      const deliveries: Delivery[] = [{ ids: [...all].filter(isDue), results: [{ json }] }]
-      if (filtered.size === 0) return deliveries
-
-      const receipts = JSON.parse(json) as readonly { readonly transactionHash: string }[]
-      for (const [id, wanted] of filtered) {
-        const chosen = receipts.filter(({ transactionHash }) => wanted.has(transactionHash))
-        if (chosen.length > 0 && isDue(id))
-          deliveries.push({ ids: [id], results: [{ json: JSON.stringify(chosen) }] })
-      }
-      return deliveries
+    *match(_event, { json }, recipients) {
+      yield recipients.deliver([...all], [{ json }])
     },
   }
 }
 
 /**
- * Size-limited cache of the most recently read headers and receipts, as JSON text. A reorg needs most of them
+ * Size-limited cache of the most recently read headers and receipts. A reorg needs most of them
  * again.
  */
 class BlockPartCache {
   readonly #charactersMax: number
-  readonly #texts = new Map<string, string>()
+  readonly #entries = new Map<string, BlockData>()
   #characters = 0
 
   constructor(charactersMax: number) {
     this.#charactersMax = charactersMax
   }
 
-  get(key: string): string | undefined {
-    return this.#texts.get(key)
+  get(key: string): BlockData | undefined {
+    return this.#entries.get(key)
   }
 
   /**
-   * Inserts a text and evicts the oldest ones. The new text stays even if it exceeds the limit, because an
+   * Inserts an entry and evicts the oldest ones. The new entry stays even if it exceeds the limit, because an
    * event is waiting for it.
    */
-  set(key: string, text: string): void {
+  set(key: string, data: BlockData): void {
     this.#drop(key)
-    this.#texts.set(key, text)
-    this.#characters += text.length
+    this.#entries.set(key, data)
+    this.#characters += data.json.length
 
-    for (const oldest of this.#texts.keys()) {
-      const fits = this.#characters <= this.#charactersMax && this.#texts.size <= CACHE_ENTRIES_MAX
+    for (const oldest of this.#entries.keys()) {
+      const fits = this.#characters <= this.#charactersMax && this.#entries.size <= CACHE_ENTRIES_MAX
       if (fits || oldest === key) break
       this.#drop(oldest)
     }
   }
 
   #drop(key: string): void {
-    this.#characters -= this.#texts.get(key)?.length ?? 0
-    this.#texts.delete(key)
+    this.#characters -= this.#entries.get(key)?.json.length ?? 0
+    this.#entries.delete(key)
   }
 }

@@ -4,8 +4,8 @@
  * produces live events. A block is read only when the subscriber has taken the events of the previous one.
  */
 import type { Backpressure } from '#ethereum/rpc/subscriptions/broadcast.ts'
-import { createMachine } from '#ethereum/rpc/subscriptions/machine.ts'
-import type { BlockReader } from '#ethereum/rpc/subscriptions/read-block.ts'
+import { createMachine, type ReadBlockData } from '#ethereum/rpc/subscriptions/machine.ts'
+import type { Clock } from '#base/io/clock.ts'
 import type { HeadPaths } from '#ethereum/rpc/subscriptions/head-paths.ts'
 import { subscriptionLimits } from '#ethereum/rpc/subscriptions/limits.ts'
 import { utf8 } from '#base/lib/bytes.ts'
@@ -18,7 +18,8 @@ import {
 import { type Cursor, isAfter } from './cursor.ts'
 
 export interface ReplayDeps {
-  readonly blocks: Pick<BlockReader, 'part'>
+  readonly read: ReadBlockData
+  readonly clock: Clock
   readonly paths: Pick<HeadPaths, 'find'>
   readonly scope: Scope
 }
@@ -34,7 +35,7 @@ const ID = ''
 export async function replay(
   missed: { readonly filter: SubscriptionFilter; readonly cursor: Cursor; readonly until: ServedPosition },
   notify: (result: Uint8Array, at: Cursor) => Backpressure,
-  { blocks, paths, scope }: ReplayDeps,
+  { read, paths, clock, scope }: ReplayDeps,
 ): Promise<boolean> {
   const { filter, cursor, until } = missed
 
@@ -50,14 +51,14 @@ export async function replay(
   const { promise, resolve } = Promise.withResolvers<boolean>()
   let areMovesQueued = false
   let sending = Promise.resolve()
-  const part: BlockReader['part'] = async (...of) => {
+  const readNext: ReadBlockData = async (...of) => {
     await sending
-    return blocks.part(...of)
+    return read(...of)
   }
 
   const dispatch = createMachine(
     createSubscriptions(0),
-    { blocks: { part }, scope },
+    { read: readNext, clock, scope },
     {
       notify({ event, results }) {
         sending = sending.then(async () => {

@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
-import { CACHE_CHARACTERS_MAX } from '#ethereum/rpc/subscriptions/machine/subscriptions.ts'
+import { BlockData } from '#ethereum/rpc/subscriptions/machine/block-data.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
-import { shareReads } from './shared-reads.ts'
+import { SHARED_CHARACTERS_MAX, shareReads } from './shared-reads.ts'
 
 test('shareReads coalesces concurrent reads of a block, and reads it again later', async () => {
   const clock = createVirtualClock()
   let reads = 0
-  const blocks = shareReads({ part: async (_, part) => `${part} ${++reads}` }, clock)
-  const read = (part: 'header' | 'receipts') => blocks.part('0x01' as BlockHash, part)
+  const blocks = shareReads(async (_, part) => new BlockData(`${part} ${++reads}`), clock)
+  const read = async (part: 'header' | 'receipts') => (await blocks.read('0x01' as BlockHash, part))?.json
   const together = Promise.all([read('header'), read('receipts'), read('header')])
   await clock.advance(3_000)
   assert.deepEqual(
@@ -20,11 +20,24 @@ test('shareReads coalesces concurrent reads of a block, and reads it again later
 
 test('shareReads does not cache beyond its size limit', async () => {
   const clock = createVirtualClock()
-  const large = 'x'.repeat(CACHE_CHARACTERS_MAX + 1)
+  const large = new BlockData('x'.repeat(SHARED_CHARACTERS_MAX + 1))
   let reads = 0
-  const blocks = shareReads({ part: async () => (reads++, large) }, clock)
-  const read = () => blocks.part('0x01' as BlockHash, 'receipts')
+  const blocks = shareReads(async () => (reads++, large), clock)
+  const read = () => blocks.read('0x01' as BlockHash, 'receipts')
   await read()
   await Promise.all([read(), clock.advance(1)])
   assert.equal(reads, 2)
+})
+
+test('shareReads gives all subscribers one object for as long as they keep resuming, but retries a failure', async () => {
+  const clock = createVirtualClock()
+  let reads = 0
+  const blocks = shareReads(async () => (++reads === 1 ? undefined : new BlockData('[]')), clock)
+
+  const results = new Set<BlockData | undefined>()
+  for (let i = 0; i < 10; i++) {
+    const [data] = await Promise.all([blocks.read('0x01' as BlockHash, 'receipts'), clock.advance(1_000)])
+    results.add(data)
+  }
+  assert.deepEqual([reads, results.size], [2, 2])
 })

@@ -1,36 +1,51 @@
 /**
  * Coalesces and briefly caches the block reads of resuming subscribers. When a gateway fails, thousands of
- * its subscribers resume on another one and have all missed the same blocks.
+ * its subscribers resume on another one and have all missed the same blocks. They also share the index of each block's logs.
  */
-import { CACHE_CHARACTERS_MAX } from '#ethereum/rpc/subscriptions/machine/subscriptions.ts'
-import type { BlockReader } from '#ethereum/rpc/subscriptions/read-block.ts'
+import { LRUCache } from 'lru-cache'
+import type { BlockData } from '#ethereum/rpc/subscriptions/machine/block-data.ts'
+import type { ReadBlockData } from '#ethereum/rpc/subscriptions/machine.ts'
 import type { Clock } from '#base/io/clock.ts'
 
-const CACHE_TTL_MS = 2_000
+/** The cache is emptied once no subscriber has used it for this long. */
+const IDLE_MS = 2_000
+export const SHARED_CHARACTERS_MAX = 64 * 1024 * 1024
 
-export function shareReads(blocks: Pick<BlockReader, 'part'>, clock: Clock): Pick<BlockReader, 'part'> {
-  const reads = new Map<string, Promise<string | undefined>>()
-  let characters = 0
-  let sinceMs = 0
+export interface SharedReads {
+  readonly read: ReadBlockData
+  /** Empties the cache if it is idle. Call it periodically. */
+  sweep(): void
+}
+
+/** Wraps a reader, so that its callers share each block. A failed read is not cached. */
+export function shareReads(read: ReadBlockData, clock: Clock): SharedReads {
+  const running = new Map<string, Promise<BlockData | undefined>>()
+  const cache = new LRUCache<string, BlockData>({
+    maxSize: SHARED_CHARACTERS_MAX,
+    sizeCalculation: ({ json }) => json.length,
+  })
+  let usedMs = 0
+
+  const sweep = (): void => {
+    if (cache.size > 0 && clock.nowMs() - usedMs > IDLE_MS) cache.clear()
+  }
 
   return {
-    async part(block, part) {
-      if (characters > CACHE_CHARACTERS_MAX || clock.nowMs() - sinceMs > CACHE_TTL_MS) {
-        reads.clear()
-        characters = 0
-        sinceMs = clock.nowMs()
-      }
+    sweep,
+    async read(block, part) {
+      sweep()
+      usedMs = clock.nowMs()
 
       const key = `${part} ${block}`
-      const shared = reads.get(key)
+      const shared = cache.get(key) ?? running.get(key)
       // Yield to the event loop, or a long replay would block all other requests.
       if (shared !== undefined) return clock.sleep(0).then(() => shared)
 
-      const read = blocks.part(block, part)
-      reads.set(key, read)
-      const json = await read
-      characters += json?.length ?? 0
-      return json
+      const reading = read(block, part)
+      running.set(key, reading)
+      const data = await reading.finally(() => running.delete(key))
+      cache.set(key, data)
+      return data
     },
   }
 }

@@ -1,0 +1,43 @@
+/** An index of subscribers by the *terms* that they wait for, such as addresses, topics or transaction hashes. */
+import type { Work } from './work.ts'
+
+/** Maps each term to the subscribers that have listed it. */
+export class TermIndex<Subscriber> {
+  readonly #byTerm = new Map<string, Set<Subscriber>>()
+
+  add(subscriber: Subscriber, terms: Iterable<string>): void {
+    for (const term of terms) this.#byTerm.getOrInsertComputed(term, () => new Set()).add(subscriber)
+  }
+
+  delete(subscriber: Subscriber, terms: Iterable<string>): void {
+    for (const term of terms) {
+      const subscribers = this.#byTerm.get(term)
+      subscribers?.delete(subscriber)
+      if (subscribers?.size === 0) this.#byTerm.delete(term)
+    }
+  }
+
+  get(term: string): ReadonlySet<Subscriber> | undefined {
+    return this.#byTerm.get(term)
+  }
+
+  /**
+   * Returns the subscribers that have listed a term of a block, each with the block's values for its terms. It iterates over
+   * the smaller of the two maps. Subscribers that are added or deleted meanwhile may be missing or incomplete.
+   */
+  *join<Value>(block: ReadonlyMap<string, Value>): Work<Map<Subscriber, Value[]>> {
+    const joined = new Map<Subscriber, Value[]>()
+    for (const term of (this.#byTerm.size < block.size ? this.#byTerm : block).keys()) {
+      const value = block.get(term)
+      const subscribers = this.#byTerm.get(term)
+      yield 2
+      if (value === undefined || subscribers === undefined) continue
+
+      for (const subscriber of subscribers) {
+        joined.getOrInsertComputed(subscriber, () => []).push(value)
+        yield 2
+      }
+    }
+    return joined
+  }
+}
