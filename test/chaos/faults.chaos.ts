@@ -1,6 +1,7 @@
 /** Chaos scenario: processes, networks, disks, clocks and machines fail, and an operator works on the cluster. */
 import { needs } from '#test/support/prerequisites.ts'
 import { smallDisksMissing } from '#test/support/small-disk.ts'
+import { age } from './age/age.ts'
 import { availabilityTable } from './availability/table.ts'
 import { type FaultTable, onEachStack, procedures, STACKS } from './chaos.ts'
 import { killAndPauseMembers } from './control/kills.ts'
@@ -49,4 +50,5 @@ export const faults: readonly FaultTable[] = [
     missing: () => missingForNetwork() ?? needs('geth', 'old-geth', 'haproxy', 'kafka', 'etcd').skip,
     ...onEachStack(soak),
   },
+  { name: 'age', minutes: 2, missing: () => needs('geth').skip, ...procedures({ blocks: age }) },
 ]

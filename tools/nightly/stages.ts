@@ -60,6 +60,7 @@ export function stagesOf({ day, seed, isFull, lacks = () => false }: Night): Sta
       peers: ['--system --platforms --old-geth --s3'],
       commands: [`chaos.ts all ${isFull ? '--full' : `--day ${day}`} --seed ${seed}`],
     },
+    { name: 'age', peers: [''], commands: [`chaos.ts age --full --seed ${seed}`] },
     { name: 'containers', peers: ['--system --s3 --kubernetes'], commands: ['containers.ts'] },
     {
       name: 'seeds',
