@@ -106,8 +106,14 @@ test('a transaction is rebroadcast until its sender or a block replaces it', asy
   assert.deepEqual(got, [first, second, second])
 })
 
+const CONDITIONAL_METHODS = [
+  'eth_sendRawTransactionConditional',
+  'bor_sendRawTransactionConditional',
+  'base_sendRawTransactionValidity',
+]
+
 test('a conditional transaction reaches every node once, with its conditions, and a failed condition keeps its code', async () => {
-  for (const method of ['bor_sendRawTransactionConditional', 'eth_sendRawTransactionConditional']) {
+  for (const method of CONDITIONAL_METHODS) {
     const got: unknown[] = []
     const accepting: StubHandler = (name, params) =>
       name.includes('_send') && got.push([name, params]) ? { result: hashOf(params[0]) } : { result: null }
@@ -134,7 +140,7 @@ test('a conditional transaction reaches every node once, with its conditions, an
 })
 
 test('the patterns that cover eth_sendRawTransaction also cover its conditional variants', () => {
-  for (const method of ['bor_sendRawTransactionConditional', 'eth_sendRawTransactionConditional']) {
+  for (const method of CONDITIONAL_METHODS) {
     assert.equal(parseCosts(['eth_sendRawTransaction=77']).get(method), 77)
     assert.equal(forwardingError({ method, params: [] }, [{}]), undefined)
     for (const pattern of ['eth_sendRawTransaction', 'eth_send*', method])

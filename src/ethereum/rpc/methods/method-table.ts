@@ -438,6 +438,10 @@ export const METHODS = {
     ...submission('conditional'),
     about: "transaction:bytes, conditions:object → hash: the same under Polygon's name (PIP-15)",
   },
+  base_sendRawTransactionValidity: {
+    ...submission('conditional'),
+    about: "transaction:bytes, options:object → hash: the same with Base's validity predicates",
+  },
   eth_fillTransaction: {
     ...scan('call', 'all', 'readsPool'),
     ...alsoDoes('eth_estimateGas'),

@@ -15,7 +15,8 @@ const READS =
 const FORBIDDEN: readonly (readonly [reason: string, names: RegExp])[] = [
   [
     'signs, or reveals secrets',
-    /^(personal|account|clef|wallet)_|_(sign|resend|send(Unsigned)?Transaction)/i,
+    // Base's `payer_sendTransaction` takes a transaction that its sender has signed, and uses no key of the node.
+    /^(personal|account|clef|wallet)_|_(sign|resend)|(?<!^payer)_send(Unsigned)?Transaction/i,
   ],
   ['signs, or reveals secrets', /Signer(Secret)?$|_getConfigValue$/i],
   ['reads or writes files', /(To|From)File|Profile|GoTrace|_(write|export|import|generate)/i],

@@ -48,7 +48,7 @@ test("of the methods of Base's node, only those that execute no transactions are
 })
 
 test('the dangerous methods of other execution clients are refused too, and the signing methods that Drover answers', () => {
-  const methods = `eth_sign eth_signTransaction eth_sendTransaction eth_resend eth_signTypedData_v4 personal_unlockAccount
+  const methods = `eth_sign eth_signTransaction eth_sendTransaction eth_resend eth_signTypedData_v4 personal_unlockAccount payer_signTransaction
     engine_forkchoiceUpdatedV3 debug_resetHead debug_deleteChainSlice debug_insertReceipts debug_migrateReceipts
     debug_resyncWorldState debug_replayBlock debug_getConfigValue parity_setEngineSigner admin_changeLogLevel clique_propose
     qbft_proposeValidatorVote perm_addNodesToAllowlist bor_getVoteOnHash eth_getVoteOnHash eth_setChainConfig admin_setMaxPeers

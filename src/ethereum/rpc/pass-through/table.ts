@@ -209,6 +209,10 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   debug_dumpBlock: impermanent(range('geth, bor, BSC', block(0))),
   // This method builds a block from the caller's transactions.
   debug_executePayload: like('debug_executionWitness', row('unbounded', 'witness')('base-reth', hash(0))),
+  debug_executePayloadWithoutCodes: {
+    ...row('unbounded', 'witness')('base-reth', hash(0)),
+    ...sameAs('debug_executePayload'),
+  },
   debug_executionWitness: witness('geth, reth, Erigon, Nethermind, bor, BSC', block(0)),
   debug_executionWitnessByBlockHash: { ...witness('reth', block(0)), ...sameAs('debug_executionWitness') },
   debug_executionWitnessByHash: { ...witness('bor', block(0)), ...sameAs('debug_executionWitness') },
@@ -298,7 +302,7 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
     ...sameAs('base_meterBlockByNumber'),
   },
   base_meterBlockByNumber: impermanent(unbounded('base-reth', block(0))),
-  // These two execute the caller's transactions on the newest flashblock, whatever block the bundle names.
+  // These two execute the caller's transactions at the node's head, whatever block the bundle names.
   base_meterBundle: like('eth_call', { ...pool('base-reth'), workload: 'unbounded' }),
   base_meteredPriorityFeePerGas: like('base_meterBundle', { ...pool('base-reth'), workload: 'unbounded' }),
   // The node forwards this call to its sequencer, if it has one.
@@ -370,6 +374,8 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   },
   eth_getBlobSidecars: impermanent(blockData(read('BSC', block(0)))),
   eth_getBlockMevInfo: blockData(read('BSC', block(0))),
+  eth_getCAS20TokenInfo: like('eth_call', read('BSC', latest(1))),
+  eth_getCAS20TokenInfoBatch: { ...read('BSC', latest(1)), ...sameAs('eth_getCAS20TokenInfo') },
   eth_getDiffAccounts: replay('BSC', block(0)),
   // This method is unbounded, because it reads each of the caller's accounts after each transaction.
   eth_getDiffAccountsWithScope: like('eth_getDiffAccounts', unbounded('BSC', block(0))),
@@ -463,9 +469,9 @@ export const CLIENT_TRACERS: ReadonlyMap<string, ClientTracer> = new Map(
  */
 export const CLIENT_SUBSCRIPTIONS: ReadonlyMap<string, string> = new Map(
   Object.entries({
-    newFlashblocks: 'base-reth',
-    newFlashblockTransactions: 'base-reth',
-    pendingLogs: 'base-reth',
+    newFlashblocks: 'base-reth 1.5',
+    newFlashblockTransactions: 'base-reth 1.5',
+    pendingLogs: 'base-reth 1.5',
     newDeposits: 'bor',
     newFinalizedHeaders: 'BSC',
     newVotes: 'BSC',
