@@ -477,11 +477,11 @@ groups:
           severity: warning
         annotations:
           summary: |-
-            {{- if eq $labels.code "fork/ahead" }}{{ $labels.instance }}: the chain has scheduled a fork for which this release has no trusted rules (fork/ahead){{ end }}
+            {{- if eq $labels.code "fork/ahead" }}{{ $labels.instance }}: the chain has scheduled a fork that this release does not support (fork/ahead){{ end }}
             {{- if eq $labels.code "fork/client-outdated" }}{{ $labels.instance }}: the node does not schedule a fork of this chain, and will leave the chain at that fork (fork/client-outdated){{ end }}
             {{- if eq $labels.code "fork/schedules-differ" }}{{ $labels.instance }}: the masters' nodes disagree about an upcoming fork (fork/schedules-differ){{ end }}
           description: |-
-            {{- if eq $labels.code "fork/ahead" }}Upgrade drover before the fork, replicas first, or make sure that the nodes can serve all calls; drover doctor names the fork, and counts those calls.{{ end }}
+            {{- if eq $labels.code "fork/ahead" }}Upgrade drover before the fork, replicas first, or set --portable-calls on, or let the nodes serve all calls; drover doctor names the fork, and counts those calls.{{ end }}
             {{- if eq $labels.code "fork/client-outdated" }}Upgrade the node; if the fork was postponed, upgrade drover or correct the config file.{{ end }}
             {{- if eq $labels.code "fork/schedules-differ" }}Upgrade all nodes before the fork.{{ end }}
           runbook: docs/reference/runbooks.md#droverupgradeneeded

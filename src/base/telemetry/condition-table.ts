@@ -478,10 +478,10 @@ export const CONDITIONS = {
     level: 'warn',
   },
   'fork/ahead': {
-    message: 'the chain has scheduled a fork for which this release has no trusted rules',
-    resolved: 'no fork without trusted rules is scheduled',
+    message: 'the chain has scheduled a fork that this release does not support',
+    resolved: 'this release supports every scheduled fork',
     remedy:
-      'upgrade drover before the fork, replicas first, or make sure that the nodes can serve all calls; drover doctor names the fork, and counts those calls',
+      'upgrade drover before the fork, replicas first, or set --portable-calls on, or let the nodes serve all calls; drover doctor names the fork, and counts those calls',
     ready: 'ready',
     level: 'warn',
   },

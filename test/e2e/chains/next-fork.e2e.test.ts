@@ -60,7 +60,7 @@ test(
     await waitFor('the fork in the status', WAIT_MS, async () => {
       const { output } = await DroverProcess.run('status', '--gateway', gateway.url)
       assert.match(output, /next fork {2}unnamed, .*, in 21 days/)
-      assert.match(output, /m1: the chain has scheduled a fork for which this release has no trusted rules/)
+      assert.match(output, /m1: the chain has scheduled a fork that this release does not support/)
       return true
     })
 

@@ -17,7 +17,7 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { createForkTracker, MISSED_HEARTBEATS_MAX } from './fork-schedule.ts'
 import { forksAfter, NEVER } from '#ethereum/chain/fork/later-forks.ts'
-import { borConfig } from '#ethereum/chain/testing/other-configs.ts'
+import { borConfig, opConfig } from '#ethereum/chain/testing/other-configs.ts'
 
 const LATER = 4_000_000_000
 const blobs = (max: number) => ({ target: 1, max, baseFeeUpdateFraction: 9n })
@@ -130,6 +130,16 @@ test('an upgraded master names a fork that an older one cannot, and further hear
     assert.deepEqual(receive('old', { key: 'unnamedTime', at: LATER }), [])
   }
   assert.equal(sharedStatus.forksRevision(), 2)
+})
+
+test('a coming fork needs no upgrade of a replica on a chain whose rules have ended', () => {
+  const everest = { key: 'base.everestTime', at: LATER, isTrusted: false }
+  const azul = { key: 'base.azulTime', at: 0, isTrusted: false }
+
+  assert.deepEqual(replica(opConfig(1)).receive('m1', everest), ['fork/ahead'])
+  assert.deepEqual(replica({ ...opConfig(1), base: { azul: 0 } }).receive('m1', azul, everest), [
+    'fork/no-rules',
+  ])
 })
 
 test('the forks of a master that is down expire', () => {

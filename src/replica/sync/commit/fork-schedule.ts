@@ -11,6 +11,7 @@
  * whose node has followed the cluster's chain past that time overrules one whose node has not.
  */
 import { firstDifference, mismatchFrom } from '#ethereum/chain/fork/announced-forks.ts'
+import { endsRules } from '#ethereum/chain/fork/fork-schedule.ts'
 import { configText, UNNAMED_FORK_KEYS, withForks } from '#ethereum/chain/fork/later-forks.ts'
 import {
   type ChainConfig,
@@ -270,8 +271,10 @@ export function createForkTracker(
         ([, { stoppedAt }]) => stoppedAt !== undefined && stoppedAt > (headerOf()?.number ?? 0),
       )
 
-      const upcoming = unknown.find((fork) => !reached.includes(fork))
-      setCondition('fork/ahead', upcoming)
+      // Report no further fork once the chain's rules have ended, because no upgrade would bring rules for it. The
+      // masters report it if it ends portable calls.
+      const haveRulesEnded = reached.some((fork) => endsRules(fork, config.json))
+      setCondition('fork/ahead', haveRulesEnded ? undefined : unknown.find((fork) => !reached.includes(fork)))
       conditions.set(
         'fork/stopped',
         stopped !== undefined,
