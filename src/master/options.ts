@@ -49,7 +49,7 @@ export const masterOptions = {
     type: 'text',
     value: 'name|id|file',
     group: 'Node',
-    help: "Expected chain: mainnet, sepolia, hoodi, holesky, op-mainnet, base, a chain ID, or a geth-format config or genesis file with the chain's rules. A node on another chain is refused (default: the node's chain)",
+    help: "Expected chain: mainnet, sepolia, hoodi, holesky, op-mainnet, base, base-sepolia, a chain ID, or a geth-format config or genesis file with the chain's rules. A node on another chain is refused (default: the node's chain)",
   },
   ...liveMasterOptions,
   genesisPath: {

@@ -21,7 +21,7 @@ export const LIBRARIES = join(root, '.peers', 'libraries')
 export const PROGRAMS = join(root, '.peers', 'programs')
 export const LODESTAR = join(root, '.peers', 'lodestar')
 export const OP_STACK = join(root, '.peers', 'op-stack')
-export const BSC = join(root, '.peers', 'bsc', 'bsc')
+export const BSC = resolve(process.env['BSC'] ?? join(root, '.peers', 'bsc', 'bsc'))
 export const WORKLOAD_BEDS = join(root, '.peers', 'workload')
 export const TRACER_VECTORS = join(root, '.peers', 'tracer-vectors', GETH_VERSION)
 export const ETCD = process.env['ETCD'] ?? join(root, '.peers', 'bin', 'etcd')
@@ -36,6 +36,8 @@ export const OLD_GETH = process.env['OLD_GETH'] ?? join(root, '.peers', 'old', '
 export const RETH = process.env['DROVER_RETH'] ? resolve(process.env['DROVER_RETH']) : undefined
 /** A binary of Base's node, `base-reth-node`. */
 export const BASE_RETH = process.env['BASE_RETH'] ? resolve(process.env['BASE_RETH']) : undefined
+/** A binary of Polygon's node. */
+export const BOR = process.env['BOR'] ? resolve(process.env['BOR']) : undefined
 /** A proxyd binary, for `npm run bench -- proxies`. */
 export const PROXYD = process.env['DROVER_PROXYD'] ? resolve(process.env['DROVER_PROXYD']) : undefined
 
@@ -124,6 +126,10 @@ const PEERS = {
   'base-binary': {
     remedy: "BASE_RETH does not name a binary of Base's node: see docs/internals/testing.md",
     isInstalled: () => BASE_RETH !== undefined && existsSync(BASE_RETH),
+  },
+  'bor-binary': {
+    remedy: 'BOR does not name a bor binary: see docs/internals/testing.md',
+    isInstalled: () => BOR !== undefined && existsSync(BOR),
   },
   // Only benchmarks need the rest.
   proxyd: {

@@ -7,6 +7,7 @@ import type { JsonObject } from '#ethereum/chain/codec/json-fields.ts'
 import { forksToAnnounce } from '#ethereum/chain/fork/announced-forks.ts'
 import { forksIn, withValue } from '#ethereum/chain/fork/fork-keys.ts'
 import { nearestConfig, parseChainConfig, withoutUntestedRules } from '#ethereum/chain/fork/fork-schedule.ts'
+import { KNOWN_CHAINS } from '#ethereum/chain/fork/known-chains.ts'
 import { configText, withForks } from '#ethereum/chain/fork/later-forks.ts'
 import { presetConfig, presetGenesisHash } from '#ethereum/chain/fork/presets.ts'
 import { configAtFork, precompilesOf, systemContractsOf } from '#ethereum/chain/fork/reported-rules.ts'
@@ -16,6 +17,7 @@ import { borConfig, opConfig } from '#ethereum/chain/testing/other-configs.ts'
 import { faultCode } from '#base/lib/fault.ts'
 import { silent } from '#base/io/logger.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
+import { Listing } from '#master/listing/listing.ts'
 import { createMasterMetrics, MASTER_CONDITIONS } from '#master/metrics.ts'
 import { type ForkParts, reportForks } from '#master/status/next-fork.ts'
 import { createReportedState } from '#master/testing/reported-state.ts'
@@ -802,9 +804,12 @@ test('an unknown fork explains a new header, but not the field of a known fork t
     assert.equal((await verdictOn(own, header)).confirmedBy, expected, configText(own))
 })
 
+const BASE_FORKS = ['base.azulTime', 'base.berylTime', 'base.cobaltTime', 'base.denimTime', 'osakaTime']
+
 test('Base and OP Mainnet get their presets, whichever forks their nodes name', async () => {
   for (const [name, unknown] of [
-    ['base', ['base.azulTime', 'base.berylTime', 'base.cobaltTime', 'osakaTime']],
+    ['base', BASE_FORKS],
+    ['base-sepolia', BASE_FORKS],
     ['op-mainnet', ['lagoonTime']],
   ] as const) {
     const preset = presetConfig(name)
@@ -823,6 +828,39 @@ test('Base and OP Mainnet get their presets, whichever forks their nodes name', 
       assert.deepEqual(config.unknownForks.map(({ key }) => key).sort(), unknown)
       assert.equal(config.rulesAt(header.number, 1_764_691_201).fork, 'prague')
     }
+  }
+})
+
+test("Base's node, which names no fork of its own, is listed from Denim until the next fork of its eth_config", async () => {
+  const everestTime = 1_810_000_000
+  for (const name of ['base', 'base-sepolia']) {
+    const preset = presetConfig(name)
+    const { denim } = preset['base'] as { denim: number }
+    const chainId = BigInt(preset['chainId'] as number)
+    const genesis = { hash: presetGenesisHash(name) as BlockHash, timestamp: 0 }
+    const entryAt = (activationTime: number) => ({
+      activationTime,
+      chainId: String(chainId),
+      precompiles: {},
+    })
+    const results: JsonObject = {
+      debug_chainConfig: opConfig(Number(chainId), [0]),
+      eth_config: { current: entryAt(denim), next: entryAt(everestTime) },
+      eth_getBlockByNumber: { ...JOVIAN_HEADER, timestamp: denim + 1 },
+    }
+    const request = async (method: string) => (results[method] ? { result: results[method] } : NO_METHOD)
+
+    // A release whose preset lacks Denim has recorded it without a name.
+    const reached = [{ key: 'unnamedTime', at: denim }]
+    const { config, evidence } = await fetchRules({ request }, { chainId, genesis, isDev: false, reached })
+    const node = { ...evidence, chainId, genesis, version: 'reth/v1.8.0/base/v1.8.0', config: config.json }
+    const objectionAt = (timestamp: number) =>
+      new Listing(node, KNOWN_CHAINS).objection({ number: JOVIAN_HEADER.number, timestamp })
+
+    assert.match(objectionAt(denim - 1) ?? '', /only from its fork base.denimTime on/)
+    assert.equal(objectionAt(denim), undefined)
+    assert.equal(objectionAt(everestTime - 1), undefined)
+    assert.match(objectionAt(everestTime) ?? '', /does not know the fork unnamedTime/)
   }
 })
 

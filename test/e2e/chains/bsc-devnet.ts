@@ -1,6 +1,6 @@
 /**
  * A devnet of BNB Smart Chain's unmodified client, with its own consensus: one Parlia validator that seals a block
- * every 450 ms. It does not vote, so no block becomes final, and a stub replaces the system contracts.
+ * every 450 ms. It does not vote, so no block becomes final, and stubs replace the system contracts.
  */
 import { execFile } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -29,7 +29,13 @@ import { waitFor } from '#test/support/wait.ts'
 export const VALIDATOR_SET: Hex = '0x0000000000000000000000000000000000001000'
 const BLOCK_FORKS =
   'muirGlacier ramanujan niels mirrorSync bruno euler nano moran gibbs planck luban plato hertz hertzfix'
-const TIME_FORKS = 'kepler feynman feynmanFix haber haberFix bohr pascal lorentz maxwell fermi mendel pasteur'
+/** BSC 1.8.0-alpha ignores Jenner. */
+const TIME_FORKS =
+  'kepler feynman feynmanFix haber haberFix bohr pascal lorentz maxwell fermi mendel pasteur jenner'
+/** From Jenner on, the node reads from this contract how much of a block is reserved for payments. */
+const PAYMENT_LANE: Hex = '0x0000000000000000000000000000000000002007'
+/** It answers both getters with the words 64, 0, 0: as the lane's ratio, and as an empty list of contracts. */
+const PAYMENT_LANE_CODE = assemble('64 0 MSTORE 96 0 RETURN')
 const VALIDATOR = new Wallet('parlia validator')
 const VOTE_KEY = pad('0x', { size: 48 })
 const WAIT_MS = 60_000
@@ -63,7 +69,8 @@ export async function startBsc(alloc: Alloc): Promise<BscDevnet> {
   const rpc = (method: string, ...params: unknown[]) => result(http, method, params)
   const flags = [
     ...['--state.scheme', 'hash', '--gcmode', 'archive', '--syncmode', 'full', '--cache', '256'],
-    ...['--networkid', '7331', '--port', '0', '--nodiscover', '--nat', 'none'],
+    ...['--config', write('config.toml', '[Node.P2P]\nListenAddr = "127.0.0.1:0"\n')],
+    ...['--networkid', '7331', '--nodiscover', '--nat', 'none'],
     ...['--http', '--http.port', String(port), '--mine', '--miner.etherbase', VALIDATOR.address],
     ...['--unlock', VALIDATOR.address, '--allow-insecure-unlock'],
     // Otherwise the first block after midnight would elect validators, which needs the real system contracts.
@@ -94,6 +101,7 @@ function genesisOf(alloc: Alloc): Json {
     ...alloc,
     ...fund(VALIDATOR),
     [VALIDATOR_SET]: { balance: '0x0', code: validatorSetCode() },
+    [PAYMENT_LANE]: { balance: '0x0', code: PAYMENT_LANE_CODE },
   })
   const { terminalTotalDifficulty: _, ...config } = ethereum['config'] as Json
   const atZero = (forks: string, suffix: string) =>

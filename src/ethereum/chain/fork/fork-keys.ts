@@ -9,10 +9,11 @@ import { FORK_KEY, type ScheduledFork } from './rules.ts'
 /** Sections whose plain numbers are parameters. In any other section, every integer may be a fork. */
 const PARAMETER_SECTIONS = new Set(['bor', 'optimism', 'clique', 'ethash', 'checkpoint'])
 /**
- * Keys that never hold a fork, whatever their value: IDs, difficulties, tables by block number, and the light client
- * settings that older versions of geth wrote.
+ * Keys that never hold a fork, whatever their value: IDs, difficulties, tables by block number, Base's interval
+ * between blocks, and the light client settings that older versions of geth wrote.
  */
-const NO_FORK = /^(blobSchedule|reportedSince|trustedCheckpoint(Oracle)?|\d+)$|I[dD]$|[dD]ifficulty$/
+const NO_FORK =
+  /^(blobSchedule|blockTime|reportedSince|trustedCheckpoint(Oracle)?|\d+)$|I[dD]$|[dD]ifficulty$/
 /**
  * The range of integers that are taken for timestamps, from the year 2001 to 2286. No chain is expected to
  * have a fork at such a block number.

@@ -105,7 +105,7 @@ test('forks are found at any depth and without a suffix, and parameters are not 
       ['sunTimestampTime 8', 'starHeightBlock 9', `moonTime ${at}`],
     ],
     [{ ethash: { moon: at, next: { sunBlock: 3 } } }, ['ethash.next.sunBlock 3', `ethash.moonTime ${at}`]],
-    [{ networkId: at, contractSizeLimit: 24_576, clique: { period: 2, epoch: 30_000 } }, []],
+    [{ networkId: at, contractSizeLimit: 24_576, blockTime: 2, clique: { period: 2, epoch: 30_000 } }, []],
     [{ base: { admin: `0x${'00'.repeat(19)}01`, on: true, range, byNumber: { 5: at }, never: 2 ** 64 } }, []],
   ]
   for (const [extra, expected] of cases) {

@@ -34,10 +34,19 @@ const UP_TO_PRAGUE = [
   ...byTime('shanghai cancun prague'),
 ]
 
-/** Read and run with BSC 1.8.0-alpha, which calls itself Geth. The refused accounts are its `NanoBlackList`. */
+const UP_TO_ISTHMUS = [
+  ...UP_TO_PRAGUE,
+  ...byBlock('arrowGlacier grayGlacier mergeNetsplit bedrock'),
+  ...byTime('regolith canyon delta ecotone fjord granite holocene isthmus'),
+]
+
+/**
+ * Read and run with BSC 1.8.0-alpha at Pasteur, and with 1.8.3 at Jenner. It calls itself Geth. The refused accounts
+ * are its `NanoBlackList`.
+ */
 const BSC: Omit<KnownChain, 'name' | 'chainId' | 'genesisHash'> = {
   client: 'geth',
-  forks: ['pasteurTime'],
+  forks: byTime('pasteur jenner'),
   otherForks: [
     ...UP_TO_PRAGUE,
     ...byBlock('ramanujan niels mirrorSync bruno euler nano moran gibbs planck luban plato hertz hertzfix'),
@@ -55,16 +64,36 @@ const BSC: Omit<KnownChain, 'name' | 'chainId' | 'genesisHash'> = {
 const OP_GETH: typeof BSC = {
   client: 'geth',
   forks: ['jovianTime'],
-  otherForks: [
-    ...UP_TO_PRAGUE,
-    ...byBlock('arrowGlacier grayGlacier mergeNetsplit bedrock'),
-    ...byTime('regolith canyon delta ecotone fjord granite holocene isthmus'),
-  ],
+  otherForks: UP_TO_ISTHMUS,
+  refusedAccounts: [],
+  hasAllForksInConfig: true,
+}
+
+/**
+ * Read and run with base/base 7f94f84563, which calls itself reth. On its built-in chains its config names no fork
+ * after Regolith, so the presets do. A fork that they lack shows in `eth_config`, even if the node has it from L1.
+ */
+const BASE_RETH: typeof BSC = {
+  client: 'reth',
+  forks: ['base.denimTime'],
+  otherForks: [...UP_TO_ISTHMUS, ...byTime('jovian osaka base.azul base.beryl base.cobalt')],
   refusedAccounts: [],
   hasAllForksInConfig: true,
 }
 
 export const KNOWN_CHAINS: readonly KnownChain[] = [
+  {
+    name: 'Base',
+    chainId: '8453',
+    genesisHash: '0xf712aa9241cc24369b143cf6dce85f0902a9731e70d66818a3a5845b296c73dd',
+    ...BASE_RETH,
+  },
+  {
+    name: 'Base Sepolia',
+    chainId: '84532',
+    genesisHash: '0x0dcc9e089e30b90ddfc55be9a37dd15bc551aeee999d2e2b51414c54eaf934e4',
+    ...BASE_RETH,
+  },
   {
     name: 'BNB Smart Chain',
     chainId: '56',

@@ -1,6 +1,6 @@
 /**
- * Built-in configs of Ethereum's public networks, OP Mainnet and Base. A genesis file may give one of their names as
- * its `config` instead of listing the forks.
+ * Built-in configs of Ethereum's and Base's public networks, and of OP Mainnet. A genesis file may give one of their
+ * names as its `config` instead of listing the forks.
  *
  * A preset also lists the forks for which Drover has no rules, because a node need not name them.
  */
@@ -62,7 +62,15 @@ const PRESETS: Readonly<Record<string, JsonObject>> = {
   },
   base: {
     chainId: 8_453, ...FROM_GENESIS_TO_LONDON, muirGlacierBlock: 0, ...bedrockAt(0), ...UP_TO_JOVIAN,
-    base: { azul: 1_779_991_200, beryl: 1_782_410_400, cobalt: 1_790_791_200 }, osakaTime: 1_779_991_200,
+    base: { azul: 1_779_991_200, beryl: 1_782_410_400, cobalt: 1_790_791_200, denim: 1_793_901_600 }, osakaTime: 1_779_991_200,
+  },
+  'base-sepolia': {
+    chainId: 84_532, ...FROM_GENESIS_TO_LONDON, muirGlacierBlock: 0, ...bedrockAt(0), terminalTotalDifficulty: 0, regolithTime: 0,
+    canyonTime: 1_699_981_200, shanghaiTime: 1_699_981_200, deltaTime: 1_703_203_200, ecotoneTime: 1_708_534_800,
+    cancunTime: 1_708_534_800, fjordTime: 1_716_998_400, graniteTime: 1_723_478_400, holoceneTime: 1_732_633_200,
+    isthmusTime: 1_744_905_600, pragueTime: 1_744_905_600, jovianTime: 1_763_568_001,
+    base: { azul: 1_776_708_000, beryl: 1_781_805_600, cobalt: 1_790_186_400, denim: 1_792_605_600 }, osakaTime: 1_776_708_000,
+    optimism: { ...UP_TO_JOVIAN.optimism, eip1559Elasticity: 10 },
   },
 } // biome-ignore format: one table
 
@@ -74,6 +82,7 @@ const GENESIS_HASHES: Readonly<Record<string, string>> = {
   '0xbbe312868b376a3001692a646dd2d7d1e4406380dfd86b98aa8a34d1557c971b': 'hoodi',
   '0x7ca38a1916c42007829c55e69d3e9a73265554b586a499015373241b8a3fa48b': 'op-mainnet',
   '0xf712aa9241cc24369b143cf6dce85f0902a9731e70d66818a3a5845b296c73dd': 'base',
+  '0x0dcc9e089e30b90ddfc55be9a37dd15bc551aeee999d2e2b51414c54eaf934e4': 'base-sepolia',
 }
 
 export const PRESET_NAMES: readonly string[] = Object.keys(PRESETS)

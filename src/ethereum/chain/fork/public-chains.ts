@@ -10,11 +10,13 @@ const SLOT_MS = 12_000
  */
 const BLOCK_TIMES_MS: Readonly<Record<string, number>> = {
   10: 2_000, // OP Mainnet
+  56: 450, // BNB Smart Chain
+  97: 450, // BNB Smart Chain Testnet
   100: 5_000, // Gnosis
   137: 2_000, // Polygon PoS
-  8453: 2_000, // Base
+  8453: 200, // Base
   80002: 2_000, // Polygon Amoy
-  84532: 2_000, // Base Sepolia
+  84532: 200, // Base Sepolia
   11155420: 2_000, // OP Sepolia
 }
 
