@@ -12,6 +12,7 @@ export interface SmallestForm {
 export const BENCHMARKS: Readonly<Record<string, readonly SmallestForm[]>> = {
   blocks: [{ flags: '--only 19933122', needs: ['mainnet-blocks'] }],
   'catch-up': [{ flags: '--slots 20000' }],
+  chains: [{ flags: '' }],
   cold: [{ flags: '--rounds 1' }],
   elastic: [{ flags: '--rounds 1' }],
   'first-publisher': [{ flags: '--feed embedded' }],

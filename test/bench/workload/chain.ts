@@ -33,13 +33,15 @@ export class ChainBuilder {
   /** The blocks that `deploy` has produced. */
   readonly setupBlocks: BuiltBlock[] = []
   readonly #deployer = new Wallet('deployer')
-  readonly #traders = [
-    this.#deployer,
-    ...Array.from({ length: TRADERS - 1 }, (_, i) => new Wallet(`trader ${i}`)),
-  ]
+  readonly #traders: readonly Wallet[]
   readonly #prng = createPrng('traffic')
 
-  constructor(holders: number) {
+  constructor(holders: number, traders = TRADERS) {
+    this.#traders = [
+      this.#deployer,
+      ...Array.from({ length: traders - 1 }, (_, i) => new Wallet(`trader ${i}`)),
+    ]
+
     const from = this.#deployer.address
     const addresses = CONTRACTS.map((name, nonce) => [
       name,
@@ -109,8 +111,7 @@ export class ChainBuilder {
   /** Produces a block of 10 transactions and about 330 logs, which is a cheap way to a long history. */
   async produceLight(net: Devnet): Promise<BuiltBlock> {
     const txs = await this.signTraffic(9)
-    const logs = noise(this.world, below(this.#prng, 2 ** 32), 300)
-    return produce(net, [...txs, await this.#deployer.sign({ ...logs, gas: 2_000_000n })])
+    return produce(net, [...txs, await this.signLogs(300, 2_000_000n)])
   }
 
   /** Produces a block of 200 transactions, with about 17 M gas and 500 logs. */
@@ -125,6 +126,11 @@ export class ChainBuilder {
         this.#prng.pick(this.#traders).sign({ ...this.#drawTransaction(), ...overrides }),
       ),
     )
+  }
+
+  /** Signs a transaction that only emits `count` Transfer logs, as airdrop spam does. */
+  signLogs(count: number, gas = SETUP_GAS): Promise<Hex> {
+    return this.#deployer.sign({ ...noise(this.world, below(this.#prng, 2 ** 32), count), gas })
   }
 
   /** A quarter each are payments and token transfers, a fifth are V2 swaps, and the rest V3 swaps. */

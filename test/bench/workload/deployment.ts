@@ -19,10 +19,15 @@ import { checkFrames } from './compare.ts'
 import { FrameReader } from './frame-reader.ts'
 import { environmentFor, INCOMPATIBLE, runsBothRoles, stateSyncFlag } from './other-checkout.ts'
 
-/** How a master proves a block: with a witness from its node, on its own store, or without rules by a walk. */
-export type Path = 'witness' | 'local' | 'walk'
+/** How a master proves a block: the source of its frames, whether it has the chain's rules, and a store of its own. */
+const PATHS = {
+  witness: { source: 'witness', hasRules: true, hasStore: false },
+  local: { source: 'execute', hasRules: true, hasStore: true },
+  walk: { source: 'walk', hasRules: false, hasStore: false },
+  listed: { source: 'outcome', hasRules: false, hasStore: true },
+} satisfies Record<string, { source: Source; hasRules: boolean; hasStore: boolean }>
+export type Path = keyof typeof PATHS
 
-const SOURCE_OF = { witness: 'witness', local: 'execute', walk: 'walk' } satisfies Record<Path, Source>
 export const FULL_SPEED = ['--sync-duty-cycle', '100', '--min-free-disk', '0']
 export const NO_CACHE = ['--cache-size', '0']
 const TEXT_LOG = ['--log-format', 'text']
@@ -44,6 +49,16 @@ export interface Servers {
   readonly gateway: Member
 }
 
+export interface DeploymentOptions {
+  readonly bed: Chain
+  readonly runDir: string
+  /** The directory of another checkout to run the members from. */
+  readonly project?: string | undefined
+  readonly nodeFlags?: readonly string[]
+  /** Each member writes a CPU profile of each thread to a subdirectory of this one when it stops. */
+  readonly profileDir?: string | undefined
+}
+
 export class Deployment {
   readonly path: Path
   readonly node: GethNode
@@ -51,39 +66,51 @@ export class Deployment {
   /** The blocks that have been imported on top of the bed. */
   readonly blocks: BuiltBlock[] = []
   readonly masters: Member[] = []
+  /** The `--client` of new masters. */
+  client: string
+  /** Additions to the environment of new masters. */
+  masterVariables: NodeJS.ProcessEnv = {}
   readonly #bed: Chain
   readonly #net: Devnet
   readonly #members: Member[] = []
   #project: string | undefined
+  #profileDir: string | undefined
 
   private constructor(path: Path, bed: Chain, geth: { net: Devnet; node: GethNode; webSocket: string }) {
     this.path = path
     this.#bed = bed
     this.#net = geth.net
     this.node = geth.node
+    this.client = `ipc:${geth.node.ipc}`
     this.nodeWebSocket = geth.webSocket
   }
 
   /** Starts the node and the feed host in a new subdirectory of `runDir`. `stack` stops everything. */
   static async start(
     path: Path,
-    {
-      bed,
-      runDir,
-      project,
-    }: { readonly bed: Chain; readonly runDir: string; readonly project?: string | undefined },
+    { bed, runDir, project, nodeFlags = [], profileDir }: DeploymentOptions,
     stack: AsyncDisposableStack,
   ): Promise<Deployment> {
     const dir = join(runDir, path)
     mkdirSync(dir)
     const port = await freePort()
-    const geth = await startNode(bed, dir, ['--ws', '--ws.port', String(port)])
+    const geth = await startNode(bed, dir, ['--ws', '--ws.port', String(port), ...nodeFlags])
     const deployment = new Deployment(path, bed, { ...geth, webSocket: `ws://127.0.0.1:${port}` })
     deployment.#project = project
+    deployment.#profileDir = profileDir
     stack.defer(() => deployment.stop())
     const hosting = ['--datadir', join(dir, 'feed'), '--listen', deployment.#link('feed')]
     await deployment.#start('feed', ['feed', 'serve', ...hosting, '--metrics-port'])
     return deployment
+  }
+
+  get feedHost(): Member {
+    return this.#members[0] as Member
+  }
+
+  /** Returns the data directory of a member. */
+  dirOf({ id }: Member): string {
+    return join(this.#net.dir, id)
   }
 
   /** The node and all running members. */
@@ -95,18 +122,18 @@ export class Deployment {
   /** Adds a master. To prove locally, it fills its store from the replica `r1`. */
   async addMaster(...flags: readonly string[]): Promise<Member> {
     const id = `m${this.masters.length + 1}`
-    const proving =
-      this.path === 'local' ? ['--state-from', this.#link('r1'), ...FULL_SPEED] : ['--local-proving', 'off']
-    if (this.path === 'walk') {
+    const { hasRules, hasStore } = PATHS[this.path]
+    const proving = hasStore ? ['--state-from', this.#link('r1'), ...FULL_SPEED] : ['--local-proving', 'off']
+    if (!hasRules) {
       await listDevnet({ http: this.node.http, genesisFile: join(this.#bed.dir, 'genesis.json') })
     }
     const master = await this.#start(id, [
       'master',
       ...this.#memberFlags(id),
       '--client',
-      `ipc:${this.node.ipc}`,
+      this.client,
       ...proving,
-      ...(this.path === 'walk' ? ['--chain', this.#writeConfigWithoutRules()] : []),
+      ...(hasRules ? [] : ['--chain', this.#writeConfigWithoutRules()]),
       ...flags,
       '--port',
     ])
@@ -180,7 +207,7 @@ export class Deployment {
 
   /** Waits until every master follows this deployment's path. */
   async untilOnPath(): Promise<void> {
-    if (this.path === 'local')
+    if (PATHS[this.path].hasStore)
       for (const master of this.masters)
         await until(
           master,
@@ -191,11 +218,12 @@ export class Deployment {
 
   /** @throws unless every master has handled all imported blocks on this path, even one that published none */
   async checkMasters(): Promise<void> {
-    const expected = this.path === 'local' ? this.blocks.length : 0
+    const { hasStore } = PATHS[this.path]
+    const expected = hasStore ? this.blocks.length : 0
     for (const master of this.masters) {
       const count = await metricOf(master, 'drover_master_blocks_proven_locally_total')
       assert.ok(
-        this.path === 'local' ? count >= expected : count === 0,
+        hasStore ? count >= expected : count === 0,
         `${master.id} proved ${count} blocks locally, not ${expected}`,
       )
     }
@@ -250,7 +278,7 @@ export class Deployment {
     checkFrames(
       await feed.read(),
       blocks.map(({ number }) => number),
-      SOURCE_OF[this.path],
+      PATHS[this.path].source,
     )
   }
 
@@ -310,6 +338,10 @@ export class Deployment {
   async #start(id: string, args: readonly string[], project = this.#project): Promise<Member> {
     const port = await freePort()
     const process = new DroverProcess(...args, String(port), ...TEXT_LOG).killOn(INCOMPATIBLE)
+    if (args[0] === 'master') process.withEnv(this.masterVariables)
+    if (this.#profileDir !== undefined)
+      process.withEnv({ NODE_OPTIONS: `--cpu-prof --cpu-prof-dir="${join(this.#profileDir, id)}"` })
+
     const member = {
       id,
       url: `http://127.0.0.1:${port}`,

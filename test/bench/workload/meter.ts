@@ -1,6 +1,7 @@
 /** Measures the CPU time, memory and disk reads of whole processes, from /proc. */
 import { readdirSync, readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { tryReadText } from '#base/io/node/memory/cgroup.ts'
 import { coarseCpuSeconds } from '#test/bench/pinned-process.ts'
 
 /** The most by which the difference of two coarse readings exceeds the true time. */
@@ -20,6 +21,17 @@ export function startCpuMeter(pids: readonly number[]): () => number {
       totalMs += Math.max(liveMs, 1_000 * (coarseCpuSeconds(pid) - seconds) - COARSE_ERROR_MS)
     }
     return totalMs
+  }
+}
+
+/** Returns a function that gives the name and the CPU time of the thread that has used the most since this call. */
+export function startThreadMeter(pid: number): () => { readonly name: string; readonly ms: number } {
+  const starts = threadsMs(pid)
+  return () => {
+    const used = [...threadsMs(pid)].map(([thread, ms]) => ({ thread, ms: ms - (starts.get(thread) ?? 0) }))
+    const { thread, ms } = used.reduce((most, next) => (next.ms > most.ms ? next : most))
+    const name = Number(thread) === pid ? 'main' : tryReadText(`/proc/${pid}/task/${thread}/comm`)?.trim()
+    return { name: name ?? thread, ms }
   }
 }
 

@@ -257,7 +257,7 @@ function withRlpHeaders(witness: Json): Json {
 }
 
 /** Returns a function that relays a connection's subscriptions through its own WebSocket to geth. */
-function createSubscriptions(url: string): (call: Call, connection: Connection) => Promise<Reply> {
+export function createSubscriptions(url: string): (call: Call, connection: Connection) => Promise<Reply> {
   const upstreams = new WeakMap<Connection, Promise<WebSocket>>()
   const waiting = new Map<number, (reply: Reply) => void>()
   let lastId = 0
