@@ -4,12 +4,20 @@
  */
 import { spawnSync } from 'node:child_process'
 import { availableParallelism } from 'node:os'
+import { RHYTHMS } from '#sim/client/rhythm.ts'
 import { SLOW_SCENARIOS } from '#test/sim/runner/run-many.ts'
 import { numberFlag, readFlags } from './lib/flags.ts'
 
+const RHYTHM_SCENARIOS = ['all', 'unknown-forks', 'gaps', 'hosts']
+/** The weight of each scenario, which may be followed by further flags. */
 const WEIGHTS = Object.entries({
   all: 8,
   ...Object.fromEntries(SLOW_SCENARIOS.map((name) => [name, 1])),
+  ...Object.fromEntries(
+    Object.keys(RHYTHMS).flatMap((name) =>
+      RHYTHM_SCENARIOS.map((scenario) => [`${scenario} --rhythm=${name}`, 0.5]),
+    ),
+  ),
   control: 2,
   'head-switch-gateways': 2,
   'head-switch-restarts': 2,
@@ -24,7 +32,12 @@ const failed: string[] = []
 for (const [scenario, weight] of WEIGHTS) {
   console.log(`\n${scenario}`)
   const seconds = (60 * minutes * weight) / total
-  const flags = [`--scenario=${scenario}`, `--seconds=${seconds}`, `--jobs=${availableParallelism()}`]
+  const flags = [
+    '--scenario',
+    ...scenario.split(' '),
+    `--seconds=${seconds}`,
+    `--jobs=${availableParallelism()}`,
+  ]
   const { status } = spawnSync(process.execPath, ['tools/sim.ts', ...flags], { stdio: 'inherit' })
   if (status !== 0) failed.push(scenario)
 }

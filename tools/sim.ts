@@ -9,10 +9,12 @@
  *   --scenario head-switch only the read leases of a gateway group (docs/internals/routing.md#gateway-groups)
  *   --scenario zones       three zones, with --round-trip-ms, --loss-percent and --reads-per-second
  *   --scenario hosts       the same cluster through one outage, with --fault and --round-trip-ms
+ *   --rhythm base|bsc      a block every 200 or 450 ms, and one timestamp for all blocks of a second
  *   --seed S               runs one seed and prints its full trace
  *   --notable              runs the seeds that once found a bug (sim/notable-seeds.json)
  *   gossip …               simulates thousands of gossip nodes instead (tools/gossip/command.ts)
  */
+import { type RhythmName, RHYTHMS } from '#sim/client/rhythm.ts'
 import { STATUS_FAULTS } from '#sim/fault/status-faults.ts'
 import { SCENARIOS, type ScenarioName } from '#sim/fault/probabilities.ts'
 import notable from '#sim/notable-seeds.json' with { type: 'json' }
@@ -37,6 +39,7 @@ const values = readFlags('sim', {
   scenario: { type: 'string', default: defaultOptions.scenario },
   masters: { type: 'string' },
   'block-ms': { type: 'string' },
+  rhythm: { type: 'string' },
   'round-trip-ms': { type: 'string' },
   'loss-percent': { type: 'string' },
   'reads-per-second': { type: 'string' },
@@ -52,6 +55,7 @@ const options: ScenarioOptions = {
   scenario: isAll || isComponent ? 'mixed' : scenarioOf(values.scenario),
   masters: values.masters === undefined ? undefined : integerFlag(values, 'masters', 1),
   blockMs: values['block-ms'] === undefined ? undefined : integerFlag(values, 'block-ms', 1),
+  rhythm: values.rhythm === undefined ? undefined : rhythmOf(values.rhythm),
   replicas: values.replicas === undefined ? undefined : integerFlag(values, 'replicas', 1),
   roundTripMs: values['round-trip-ms'] === undefined ? undefined : integerFlag(values, 'round-trip-ms', 0, 0),
   lossPercent: values['loss-percent'] === undefined ? undefined : integerFlag(values, 'loss-percent', 0, 0),
@@ -129,6 +133,13 @@ async function runNotable(): Promise<boolean> {
 
 function summary({ seed, turns, virtualMs, blocks, responses, violation }: SeedRun): string {
   return `seed ${seed}: ${violation === undefined ? 'all checks passed' : 'FAILED'}, ${blocks} blocks, ${responses} answers, ${turns} turns, ${(virtualMs / 1_000).toFixed(1)} s`
+}
+
+function rhythmOf(name: string): RhythmName {
+  if (values['block-ms'] !== undefined)
+    exitWithError('sim', '--rhythm sets the block time: leave out --block-ms')
+  if (Object.hasOwn(RHYTHMS, name)) return name as RhythmName
+  return exitWithError('sim', `--rhythm: expected one of ${Object.keys(RHYTHMS).join(', ')}, got ${name}`)
 }
 
 function scenarioOf(name: string): ScenarioName {

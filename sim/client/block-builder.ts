@@ -45,6 +45,7 @@ import {
 } from './fork.ts'
 import { address, CHAIN_ID, CONFIG, contractAddress, privateKeyOf, sender, SENDERS } from './genesis.ts'
 import { deltaBetween } from './model-diff.ts'
+import { type Rhythm, secondsUntil } from './rhythm.ts'
 import { genesisModel, type Model, nextModel, slotOf, type TransactionSpec } from './model.ts'
 import { type StateTries, triesOf } from './state-tries.ts'
 
@@ -90,15 +91,8 @@ const VARIANTS = 4
 export interface BlockBuilder {
   readonly genesis: Genesis
   readonly first: BuiltBlock
-  /**
-   * Returns one of a few possible children of `parent`. Its timestamp is `blockMs` later, but at least one
-   * second, unless the fork allows equal ones.
-   */
-  next(
-    parent: BuiltBlock,
-    random: Prng,
-    chain: { readonly blockMs: number; readonly fork?: Fork | undefined },
-  ): BuiltBlock
+  /** Returns one of a few possible children of `parent`. Its timestamp follows the rhythm, unless the fork changes that. */
+  next(parent: BuiltBlock, random: Prng, chain: Rhythm & { readonly fork?: Fork | undefined }): BuiltBlock
   /**
    * Clears the cache if it has grown large. Call it only between runs, because a run compares blocks by
    * identity.
@@ -112,8 +106,8 @@ export function createBlockBuilder(genesis: Genesis): BlockBuilder {
   return {
     genesis,
     first,
-    next(parent, random, { blockMs, fork }) {
-      const seconds = Math.max(1, Math.round(blockMs / 1_000))
+    next(parent, random, { fork, ...rhythm }) {
+      const seconds = secondsUntil(parent.number + 1, rhythm) - secondsUntil(parent.number, rhythm)
       const variant = random.between(1, VARIANTS)
       const point = { number: parent.number + 1, timestamp: parent.header.timestamp + seconds }
       const forked =

@@ -11,6 +11,7 @@ import type { Prng } from '#base/lib/prng.ts'
 import type { World } from '#sim/world/world.ts'
 import type { BlockBuilder, BuiltBlock } from './block-builder.ts'
 import type { Fork } from './fork.ts'
+import type { Rhythm } from './rhythm.ts'
 
 /** The heads that a consensus client reports to its node. */
 export interface ClientView {
@@ -19,8 +20,7 @@ export interface ClientView {
   readonly finalized: BuiltBlock
 }
 
-export interface ConsensusOptions {
-  readonly blockMs: number
+export interface ConsensusOptions extends Rhythm {
   readonly clients: number
   /** This and the next three fields are probabilities per slot. */
   readonly reorg: number
@@ -229,6 +229,7 @@ export class Consensus {
   #grow(branch: Branch): void {
     branch.tip = this.#builder.next(branch.tip, this.#random, {
       blockMs: this.#blockMs,
+      sharesTimestamps: this.#options.sharesTimestamps,
       fork: this.#options.fork,
     })
     this.#highest = Math.max(this.#highest, branch.tip.number)

@@ -8,6 +8,7 @@ import type { Consensus } from '#sim/client/consensus.ts'
 import { configNaming, type Fork, FORK_CHANGES, hasReachedFork } from '#sim/client/fork.ts'
 import { CONFIG, GENESIS_TIMESTAMP } from '#sim/client/genesis.ts'
 import { CHANGE_SOURCES, type Offer, offers } from '#sim/client/offer.ts'
+import { type Rhythm, secondsUntil } from '#sim/client/rhythm.ts'
 import type { Cluster } from '#sim/cluster/cluster.ts'
 import type { World } from '#sim/world/world.ts'
 
@@ -34,7 +35,7 @@ export class ForkPlan {
   #done = 0
 
   constructor(
-    { masters, blockMs, blocksBefore }: Readonly<Record<'masters' | 'blockMs' | 'blocksBefore', number>>,
+    { masters, blocksBefore, ...rhythm }: Rhythm & Readonly<Record<'masters' | 'blocksBefore', number>>,
     random: Prng,
     { isForGaps = false } = {},
   ) {
@@ -46,7 +47,7 @@ export class ForkPlan {
     // A deletion happens only once, so it must be late enough to fall into the gap.
     const distance = isForGaps && change === 'deletion' ? 2 * FORK_DISTANCE.max : drawn
     const number = Math.max(2, blocksBefore + distance)
-    const timestamp = GENESIS_TIMESTAMP + number * Math.max(1, Math.round(blockMs / 1_000))
+    const timestamp = GENESIS_TIMESTAMP + Math.max(1, secondsUntil(number, rhythm))
     this.fork = { change, key, at: key.endsWith('Time') ? timestamp : number }
     this.naming =
       change === 'prague' ? 'never' : random.pick(['always', 'always', 'later', 'never', 'never'] as const)

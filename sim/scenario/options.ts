@@ -3,6 +3,7 @@
  * are drawn from the seed, so that the seed alone replays a run exactly.
  */
 import type { Prng } from '#base/lib/prng.ts'
+import { type Rhythm, type RhythmName, RHYTHMS } from '#sim/client/rhythm.ts'
 import type { ScenarioName } from '#sim/fault/probabilities.ts'
 
 export interface ScenarioOptions {
@@ -11,6 +12,8 @@ export interface ScenarioOptions {
   readonly replicas: number | undefined
   /** Block time in milliseconds. */
   readonly blockMs?: number | undefined
+  /** The block time and the timestamps of a real chain. */
+  readonly rhythm?: RhythmName | undefined
   readonly users: number
   /** Duration of the fault injection phase, in simulated time. */
   readonly faultsMs: number
@@ -32,10 +35,9 @@ export const defaultOptions: ScenarioOptions = {
   faultsMs: 2_200,
 }
 
-export interface Sizes {
+export interface Sizes extends Rhythm {
   readonly masters: number
   readonly replicas: number
-  readonly blockMs: number
   readonly heartbeatMs: number
   /** RPC threads of each replica. */
   readonly streams: number
@@ -186,7 +188,7 @@ const ZONES_SIZES = { masters: 2, replicas: 3, blockMs: 2_000, heartbeatMs: 1_00
 
 /** Draws the sizes that the options leave unspecified: 1 to 3 masters and 1 to 3 replicas. */
 export function drawSizes(options: ScenarioOptions, random: Prng): Sizes {
-  const { scenario, masters, replicas, blockMs } = options
+  const { scenario, masters, replicas, blockMs, rhythm } = options
   const drawn = { masters: random.between(1, 3), replicas: random.between(1, 3) }
   const isMaintenance = scenario === 'maintenance'
   const sizes = {
@@ -205,6 +207,7 @@ export function drawSizes(options: ScenarioOptions, random: Prng): Sizes {
   if (scenario === 'power') sizes.blockMs *= 3
   if (scenario === 'gaps') Object.assign(sizes, { blockMs: 240, heartbeatMs: 560, replicas: replicas ?? 1 })
   const paced = isMaintenance ? { ...sizes, blockMs: random.pick(MAINTENANCE_BLOCK_MS) } : sizes
+  if (rhythm !== undefined) return { ...paced, ...RHYTHMS[rhythm] }
   return blockMs === undefined ? paced : { ...paced, blockMs }
 }
 

@@ -176,6 +176,7 @@ export function createSimulation(options: ScenarioOptions, world: World) {
   const consensus = new Consensus(
     {
       blockMs: sizes.blockMs,
+      sharesTimestamps: sizes.sharesTimestamps,
       clients: sizes.masters,
       reorg: probabilities.reorg,
       split: probabilities.split,
