@@ -17,6 +17,9 @@ import { createMasterMetrics } from '#master/metrics.ts'
 import { stored } from '#store/testing/stored.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { isActive } from '#ethereum/chain/fork/rules.ts'
+import { deriveBlock } from '#ethereum/evm/block/derive-block.ts'
+import { createChainBuilder } from '#store/testing/frame-builder.ts'
+import { assertClose, estimatedOverUsed } from '#store/testing/estimate-error.ts'
 
 test(
   'executing recorded mainnet blocks from Frontier to Osaka reproduces their headers',
@@ -53,6 +56,28 @@ test(
     assert.ok(proven > 0)
   },
 )
+
+test('the estimates of disk space are close to a real store', needs('mainnet-blocks'), async (t) => {
+  const dir = testData('mainnet-blocks')
+  const codes = readCodes(dir)
+  const frames = blockFiles(dir)
+    .filter((file) => Number.parseInt(file) > 21_000_000)
+    .flatMap((file) => {
+      const { block, rules, witness } = readBlock(join(dir, file), codes)
+      const derived = witness && deriveBlock(block, rules, witness)
+      return derived && 'frame' in derived ? [derived.frame] : []
+    })
+  assert.ok(frames.length >= 8)
+
+  // Put empty blocks in between, so that each block is merged into a state that has rows already.
+  const none = new Uint8Array()
+  const before = { exists: none, nonces: none, balances: none, codeHashes: none, slotValues: none }
+  const empty = Array.from({ length: 15 }, () => ({ ...createChainBuilder().next(), before }))
+
+  const ratios = await estimatedOverUsed(frames.flatMap((frame) => [frame, ...empty]))
+  t.diagnostic(JSON.stringify(ratios))
+  assertClose(ratios)
+})
 
 function executeAll(): void {
   const dir = testData('mainnet-blocks')

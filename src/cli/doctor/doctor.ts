@@ -80,7 +80,7 @@ const UNPROVEN = 'Nothing has failed, but only a proven block shows that Drover 
 const command = defineCommand({
   name: 'doctor',
   description:
-    'Checks the cluster file (default: /etc/drover/drover.yaml), this machine, its node, the feed, the control store and each other process, and says what to correct. With --client, it only probes that node and proves a recent block as a master would, and names the flags that help. Exits with 1 if a check fails, and with 75 if the node is not ready yet.',
+    'Checks the cluster file (default: /etc/drover/drover.yaml), this machine, its node, the feed, the control store and each other process, and says what to correct. With --client, it only probes that node and proves a recent block as a master would, and names the flags that help. It also samples the chain, and forecasts disk space and cores. Exits with 1 if a check fails, and with 75 if the node is not ready yet.',
   examples: [
     'drover doctor',
     'drover doctor --client ipc:/tmp/reth.ipc --chain mainnet',
@@ -129,11 +129,19 @@ async function reportClient(url: string, values: Values, native: readonly Findin
   // Plan disk space for one replica's copy of the node's state, unless the cluster starts from a genesis file.
   const copies = values.genesisPath === undefined ? 1 : 0
   const examining = examine(url, values, { disk: { ...values, path: resolve(values.dataPath), copies } })
-  const { profile, findings } = await (values.json ? examining.catch(toFailedFinding) : examining)
+  const {
+    profile,
+    findings,
+    sizing = null,
+  } = await (values.json ? examining.catch(toFailedFinding) : examining)
 
   const client = redactUrl(url)
   const title = `${profile?.version ?? 'Unnamed node'} at ${client}, block ${profile?.head}`
-  print('client', { title, findings: [...findings, ...native], json: values.json }, { client, profile })
+  print(
+    'client',
+    { title, findings: [...findings, ...native], json: values.json },
+    { client, profile, sizing },
+  )
 }
 
 /** Checks this machine's part of the cluster file, including its node, and prints the report. */
@@ -144,8 +152,10 @@ async function reportCluster(
 ): Promise<void> {
   const { file, machine } = cluster
   const { checkCluster } = await import('./cluster.ts')
+  let sizing: Examination['sizing']
   const checkNode = async (url: string): Promise<readonly Finding[]> => {
-    const { profile, findings } = await examine(url, values, { cluster })
+    const { profile, findings, ...rest } = await examine(url, values, { cluster })
+    sizing = rest.sizing
     const text = `${profile.version ?? 'Unnamed node'} at ${redactUrl(url)}, block ${profile.head}`
     return [{ topic: 'node', status: 'ok', text }, ...findings]
   }
@@ -158,7 +168,7 @@ async function reportCluster(
   print(
     'cluster',
     { title, findings: [...findings, ...native], json: values.json },
-    { cluster: file.cluster, machine: machine?.name },
+    { cluster: file.cluster, machine: machine?.name, sizing: sizing ?? null },
   )
 
   // The findings name options by their flags, so also list the keys of the cluster file that set those
@@ -175,7 +185,7 @@ async function examine(
   values: Values,
   { disk, cluster }: { readonly disk?: DiskPlan | undefined; readonly cluster?: ClusterContext | undefined },
 ): Promise<Examination> {
-  const { profile, findings } = await examineClient({
+  const { profile, findings, sizing } = await examineClient({
     ...values,
     clientUrl: url,
     genesis: values.genesisPath === undefined ? undefined : readGenesisBlock(values.genesisPath),
@@ -185,7 +195,7 @@ async function examine(
     file: cluster?.file,
     fetchTraffic: cluster && (async () => (await import('./cluster.ts')).fetchTraffic(cluster.file)),
   })
-  return { profile, findings: [...findings, ...checkBlockHistory(profile, cluster?.file)] }
+  return { profile, findings: [...findings, ...checkBlockHistory(profile, cluster?.file)], sizing }
 }
 
 /**
@@ -210,7 +220,7 @@ function print(
 }
 
 /** Reports a node that cannot be examined at all as a finding, so that a script always gets JSON. */
-function toFailedFinding(error: unknown): { profile: null; findings: Examination['findings'] } {
+function toFailedFinding(error: unknown): Omit<Examination, 'profile'> & { profile: null } {
   if (!(error instanceof Fault)) throw error
   const { message: text, code } = error
   return { profile: null, findings: [{ topic: 'connection', status: 'failed', text, code }] }

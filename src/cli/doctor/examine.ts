@@ -51,6 +51,8 @@ import { checkPortableCalls, type RunningCluster } from './portable-calls.ts'
 import { checkBlockProof } from './prove-block.ts'
 import { createReadOnlyPeer } from './read-only-peer.ts'
 import { requireClient } from './require-client.ts'
+import { checkSizing } from './check-sizing.ts'
+import type { Sizing } from './sizing.ts'
 import { describeUntrustedForks } from './untrusted-forks.ts'
 import { SettingsTracker } from '#master/profile/settings-tracker.ts'
 import { checkNodeRules } from './node-rules.ts'
@@ -61,7 +63,7 @@ export interface ExamineOptions {
   readonly clientTimeoutMs: number
   readonly genesis: GenesisBlock | undefined
   readonly expected: ExpectedChain | undefined
-  /** Whether to prove a block, to try each change source, and to find out if replicas can sync from the node. */
+  /** Whether to prove a block, to try each change source, to size the chain, and to find out if replicas can sync from the node. */
   readonly isThorough: boolean
   /** The volume whose free space is checked. The check is skipped for the node of a development chain. */
   readonly disk?: DiskPlan | undefined
@@ -74,6 +76,7 @@ export interface Examination {
   readonly profile: ClientProfile
   /** A failed finding has the code of the error with which a master would exit. */
   readonly findings: readonly (Finding & { readonly code?: FaultCode })[]
+  readonly sizing?: Sizing | undefined
 }
 
 /** The chain and the rules with which a block can be proven. */
@@ -206,7 +209,14 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
       findings.push(await checkStateSync(client, syncing, scope.signal))
     }
 
-    return { profile, findings }
+    // Sample the chain last, because a block may be too large for the connection.
+    const hasFailed = findings.some(({ status }) => status === 'failed')
+    if (!options.isThorough || hasFailed || profile.isDev || !subject) return { profile, findings }
+
+    const canProve = proof.some(({ status }) => status === 'ok')
+    const sampling = { ...proving, chain: subject.chain, feed: subject.feed, canProve, hasRules }
+    const { finding, sizing } = await checkSizing(client, sampling, options.disk)
+    return { profile, findings: [...findings, finding], sizing }
   } finally {
     await scope.close()
   }

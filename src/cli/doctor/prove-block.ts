@@ -19,7 +19,7 @@ import { createExecutorClient, type ExecutorClient } from '#master/execute/messa
 import { createMasterMetrics } from '#master/metrics.ts'
 import type { Finding } from '#master/profile/findings.ts'
 import { StateRetention } from '#master/prove/state-retention.ts'
-import { createTrials, type TrialDeps } from '#master/prove/trial.ts'
+import { createTrials, type TrialDeps, type TrialOutcome } from '#master/prove/trial.ts'
 import { inTime } from './report.ts'
 
 export const PROOF_TOPIC = 'block proof'
@@ -50,12 +50,7 @@ export async function checkBlockProof(client: ExecutionClient, deps: Deps): Prom
 /** Proves a recent block and, if a new feed would be attached, also finds its start block. */
 async function proveRecentBlock(client: ExecutionClient, deps: Deps, scope: Scope): Promise<Finding> {
   const { profile, clock } = deps
-
-  // Skip the optional calls of `eth_createAccessList`. They only predict which keys a block reads, so that
-  // fewer rounds of `eth_getProof` are needed.
-  const bestEffortCalls = { request: async () => [] }
-  const trialDeps = { ...deps, bestEffortCalls, executor: startExecutor(deps, scope), signal: scope.signal }
-  const tryOne = createTrials(client, trialDeps)
+  const tryOne = startTrials(client, deps, scope)
 
   // Choose a block above the oldest one whose state the node still serves, because a proof reads the parent's
   // state.
@@ -81,6 +76,19 @@ async function proveRecentBlock(client: ExecutionClient, deps: Deps, scope: Scop
     status: 'ok',
     text: `${proved}; a new feed would start at block ${start.number}`,
   }
+}
+
+/** Returns a function that tries to prove a block as a master would, until the scope closes. */
+export function startTrials(
+  client: ExecutionClient,
+  deps: Deps,
+  scope: Scope,
+): (block: BlockRef) => Promise<TrialOutcome> {
+  // Skip the optional calls of `eth_createAccessList`. They only predict which keys a block reads, so that
+  // fewer rounds of `eth_getProof` are needed.
+  const bestEffortCalls = { request: async () => [] }
+  const executor = startExecutor(deps, scope)
+  return createTrials(client, { ...deps, bestEffortCalls, executor, signal: scope.signal })
 }
 
 /** Starts a master's executor, the part that executes and verifies blocks, on this thread. */

@@ -11,7 +11,7 @@ import { Fault } from '#base/lib/fault.ts'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { isTransientClientError } from '#master/client/transient-errors.ts'
-import type { ExecutorClient } from '#master/execute/messages.ts'
+import type { EncodedFrame, ExecutorClient } from '#master/execute/messages.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { type RulesSubject, type RulesTracker, trackRules } from '#master/rules/chain-config.ts'
 import { BlockProver } from './block-prover.ts'
@@ -42,7 +42,7 @@ export interface TrialDeps
  * master would wait, or skip the block.
  */
 export type TrialOutcome =
-  | { readonly kind: 'proven'; readonly source: ProverName }
+  | { readonly kind: 'proven'; readonly source: ProverName; readonly frame: EncodedFrame }
   | { readonly kind: 'failed' | 'unknown'; readonly reason: string }
 
 /**
@@ -91,7 +91,7 @@ async function tryBlock(
         if (outcome === 'gap')
           return { kind: 'unknown', reason: `the node has pruned the state below block ${block.number}` }
         if (outcome === 'rejected') return { kind: 'failed', reason: String(stop) }
-        return { kind: 'proven', source: prover.source(undefined) }
+        return { kind: 'proven', source: prover.source(undefined), frame: outcome }
       } catch (error) {
         if (!(error instanceof Fault) || isOutage(error)) throw error
         if (!isTransientClientError(error)) stop = error.message

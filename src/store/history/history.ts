@@ -39,13 +39,13 @@ const FIRST_ROW_BYTES = 256
 
 /** Writes the changes of one block. */
 export class ChangesWriter {
-  readonly #tx: WriteTx
+  readonly #tx: Pick<WriteTx, 'append'>
   readonly #block: number
   #row = new Uint8Array(FIRST_ROW_BYTES)
   #length = 0
   #part = 0
 
-  constructor(tx: WriteTx, block: number) {
+  constructor(tx: Pick<WriteTx, 'append'>, block: number) {
     this.#tx = tx
     this.#block = block
   }

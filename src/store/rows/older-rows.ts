@@ -24,7 +24,7 @@ export interface OlderRows {
  * Placeholders for the fields that describe how a frame was derived and verified. They are needed only to
  * undo a block, and a block from before the feed is never undone.
  */
-const WITHOUT_DELTA = {
+export const WITHOUT_DELTA = {
   senders: 'recovered',
   source: 'file',
   level: 'none',
