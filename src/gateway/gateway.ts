@@ -108,14 +108,10 @@ export function startGatewayWorker(
   const selfCheck = startSelfCheck({ ...env, links, masters, settings, head, group, options }, scope)
   const findings: Findings | undefined = selfCheck?.findings
   const devNodeOverride = createDevNodeOverride({ ...env, forward, head })
-  const filters = createFilters({
-    members,
-    subscriptions,
-    request: served.read,
-    peers: worker?.filters,
-    clock: env.clock,
-    random: env.random,
-  })
+  const filters = createFilters(
+    { ...env, members, subscriptions, request: served.read, peers: worker?.filters },
+    scope,
+  )
 
   // Create the health checks and the status. The status includes `traffic`, which the handlers below measure.
   const { health, pins, describe } = createStatus(options, {

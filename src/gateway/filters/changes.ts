@@ -1,6 +1,6 @@
 /**
  * Computes the result of `eth_getFilterChanges`: what has changed since a filter's last poll. No changes are
- * buffered per filter. Blocks are derived from the history of served heads, and logs from those blocks.
+ * buffered per filter. Blocks are derived from the history of served heads, and logs from those blocks (shared-logs.ts).
  * Pending transactions come from one list that all filters share.
  *
  * A filter's *cursor* is the head at which its last response ended. The *path* between two heads consists of
@@ -15,10 +15,12 @@ import {
   type ServedPosition,
   reportedBlocks,
 } from '#ethereum/rpc/subscriptions/machine/served-move.ts'
+import { type Pattern, patternOf } from '#ethereum/rpc/subscriptions/machine/log-index.ts'
 import type { NewLogsCriteria } from '#ethereum/rpc/decode/subscription.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import { type LogCriteria, readLogs } from './read-logs.ts'
 import type { ServedHeads } from './served-heads.ts'
+import type { SharedLogs } from './shared-logs.ts'
 
 /** The size after which a response ends at the next opportunity. The next poll returns the rest. */
 export const RESPONSE_CHARACTERS_MAX = gatewayLimits.filterChangesBytesMax.value
@@ -39,6 +41,7 @@ export interface ChangesDeps {
   readonly heads: ServedHeads
   readonly events: Pick<ChainEvents, 'findMove'>
   readonly request: BodyRequester
+  readonly sharedLogs: SharedLogs
 }
 
 /** Lists the served heads that a poll must report, oldest first. */
@@ -86,14 +89,15 @@ export async function blockChanges(
  */
 export async function logChanges(
   { from, until }: ChangeRange,
-  wanted: { readonly criteria: LogCriteria; readonly bounds: Pick<NewLogsCriteria, 'fromBlock' | 'toBlock'> },
-  { heads, events, request }: ChangesDeps,
+  wanted: { readonly criteria: LogCriteria; readonly decoded: NewLogsCriteria },
+  { heads, events, request, sharedLogs }: ChangesDeps,
   { signal, callerKey }: Caller,
 ): Promise<Changes | undefined> {
   const texts: string[] = []
   let characters = 0
   let end = from
   let unread: Step[] = []
+  let pattern: Pattern | undefined
 
   const route = await routeOf({ from, until }, { heads, events })
   for (const next of route) {
@@ -101,23 +105,31 @@ export async function logChanges(
     if (path === undefined) return undefined
 
     // Collect the blocks of several heads, until they fill a batch or the route ends.
-    unread.push(...stepsOf(reportedBlocks(path).blocks, { from: end, until: next }, wanted.bounds))
+    unread.push(...stepsOf(reportedBlocks(path).blocks, { from: end, until: next }, wanted.decoded))
     end = next
     if (unread.length < BLOCKS_PER_BATCH && next !== route.at(-1)) continue
 
     for (; unread.length > 0; unread = unread.slice(BLOCKS_PER_BATCH)) {
-      const lists = await readLogs(unread.slice(0, BLOCKS_PER_BATCH), wanted.criteria, {
-        request: (body) => request(body, signal, callerKey),
-        signal,
-      })
+      // Ask a replica for the blocks whose logs this gateway lacks.
+      const batch = unread
+        .slice(0, BLOCKS_PER_BATCH)
+        .map((step) => ({ step, logs: sharedLogs.find(step.block) }))
+      const lacking = batch.filter(({ logs }) => logs === undefined).map(({ step }) => step)
+      const source = { request: (body: Uint8Array) => request(body, signal, callerKey), signal }
+      const lists = lacking.length === 0 ? [] : await readLogs(lacking, wanted.criteria, source)
       if (lists === undefined) return undefined
 
-      for (const [i, list] of lists.entries()) {
+      let listed = 0
+      for (const { step, logs } of batch) {
+        const list =
+          logs === undefined
+            ? (lists[listed++] as string)
+            : await sharedLogs.select(logs, (pattern ??= patternOf(wanted.decoded)), step)
         if (list !== '') texts.push(list)
         characters += list.length
 
         // End a response that has become too large, at the first block from which the next poll can continue.
-        const cursor = unread[i]?.end
+        const cursor = step.end
         if (characters > RESPONSE_CHARACTERS_MAX && cursor !== undefined) return { texts, end: cursor }
       }
     }

@@ -4,6 +4,8 @@
  */
 import type { DecidedHead } from '#ethereum/chain/block/decided-head.ts'
 import type { Subscriptions } from '#gateway/subscriptions/subscriptions.ts'
+import type { MemoryBudget } from '#base/io/memory-budget.ts'
+import type { Scope } from '#base/lib/scope.ts'
 import type { Random } from '#base/io/random.ts'
 import { randomId } from '#ethereum/rpc/subscriptions/socket/socket-subscriptions.ts'
 import { FilterCache } from './filter-cache.ts'
@@ -11,22 +13,28 @@ import { Filters, type FiltersDeps } from './filters.ts'
 import { createFilterRecords, type FilterRecordsDeps } from './records.ts'
 import { createServedHeads } from './served-heads.ts'
 import { type FilterPeers, ownerOf, SharedFilters } from './shared-filters.ts'
+import { SharedLogs } from './shared-logs.ts'
 
 interface Deps extends Pick<FiltersDeps, 'request' | 'clock'> {
   readonly members: Pick<FiltersDeps, 'settings'> & Pick<FilterRecordsDeps, 'links' | 'times'>
   readonly subscriptions: Subscriptions
   readonly random: Random
+  readonly budget?: MemoryBudget | undefined
   /** Set if the gateway has several workers. */
   readonly peers: FilterPeers | undefined
 }
 
 /** Creates the service for the filter methods, and the function to call with each served head. */
-export function createFilters({ members, subscriptions, request, peers, clock, random }: Deps) {
+export function createFilters(
+  { members, subscriptions, request, peers, budget, clock, random }: Deps,
+  scope: Scope,
+) {
   const { links, times, settings } = members
   const { events, hasOutage, pending, pendingObjects } = subscriptions
 
   const known = new FilterCache({ pending, clock })
   const heads = createServedHeads()
+  const sharedLogs = new SharedLogs({ request, budget, clock }, scope)
   const records = createFilterRecords({ links, times, clock })
 
   /**
@@ -42,6 +50,7 @@ export function createFilters({ members, subscriptions, request, peers, clock, r
   const own = new Filters({
     known,
     heads,
+    sharedLogs,
     records,
     events,
     hasOutage,
@@ -59,6 +68,7 @@ export function createFilters({ members, subscriptions, request, peers, clock, r
     headMoved(decided: DecidedHead): void {
       heads.served(decided)
       known.sweep()
+      sharedLogs.sweep()
     },
   }
 }

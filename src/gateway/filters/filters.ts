@@ -246,7 +246,11 @@ export class Filters {
    */
   #adopt(filter: CachedFilter, record: FilterRecord): void {
     const isSameBlock = record.from.head.hash === filter.cursor.from.head.hash
-    filter.cursor = { ...(isSameBlock && filter.cursor), ...this.#cursorOf(record) }
+
+    // Keep the index in the buffer of pending transactions, because those before it have been reported. Otherwise polls that
+    // alternate between gateways would each search the whole buffer.
+    const { transaction } = filter.cursor
+    filter.cursor = { ...(isSameBlock && filter.cursor), ...this.#cursorOf(record), transaction }
     filter.reads = record.reads
   }
 
@@ -314,10 +318,10 @@ export class Filters {
 
     if (kind === 'blocks') return blockChanges({ from, until }, this.#deps)
     if (kind === 'logs') {
-      const bounds = newLogsCriteria(logFilter(param, 0), 0)
+      const decoded = newLogsCriteria(logFilter(param, 0), 0)
       return logChanges(
         { from, until },
-        { criteria: param as LogCriteria, bounds },
+        { criteria: param as LogCriteria, decoded },
         this.#deps,
         limits.caller,
       )

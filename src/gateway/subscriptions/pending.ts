@@ -88,7 +88,9 @@ export function createPending(deps: {
   const masters = new Map<Link, number>()
   const subscribers = new Set<(announced: readonly Announced[]) => void>()
   let announcements = createAnnouncements<Link, Announced>(KEPT_MAX)
+  /** The subscribers without a callback. They are only counted, so that they cost nothing for each transaction. */
   let filters = 0
+  const hasSubscribers = (): boolean => subscribers.size + filters > 0
   const kept = new RecentTransactions<Announced>(KEPT_MAX, {
     countMax: Math.floor(budget.retainedBytesMax / ANNOUNCED_BYTES),
     isWanted: ({ atMs }) => filters > 0 && clock.nowMs() - atMs < FILTER_TIMEOUT_MS,
@@ -100,7 +102,7 @@ export function createPending(deps: {
 
   const neededForm = (): PendingForm | 'none' => {
     if (fullSubscribers > 0) return 'full'
-    return subscribers.size > 0 ? 'hash' : 'none'
+    return hasSubscribers() ? 'hash' : 'none'
   }
 
   /** Changes the subscription at all masters, if the subscribers now need another form. */
@@ -115,7 +117,7 @@ export function createPending(deps: {
     }
   }
 
-  const isStarting = (): boolean => subscribers.size > 0 && clock.nowMs() < Math.max(...masters.values())
+  const isStarting = (): boolean => hasSubscribers() && clock.nowMs() < Math.max(...masters.values())
   const waitUntilStarted = async (): Promise<void> => {
     const untilMs = clock.nowMs() + WAIT_MS
     while (isStarting() && clock.nowMs() < untilMs) await clock.sleep(POLL_INTERVAL_MS)
@@ -125,17 +127,21 @@ export function createPending(deps: {
     subscribe(form, onAnnounced) {
       // Wrap the callback, so that each subscription has its own entry even if two share a callback.
       const subscriber = (announced: readonly Announced[]): void => onAnnounced?.(announced)
-      subscribers.add(subscriber)
+      let isOpen = true
       if (onAnnounced === undefined) filters++
+      else subscribers.add(subscriber)
       if (form === 'full') fullSubscribers++
       updateWanted()
 
       return () => {
-        if (!subscribers.delete(subscriber)) return
+        if (!isOpen) return
+        isOpen = false
+
         if (onAnnounced === undefined) filters--
+        else subscribers.delete(subscriber)
         if (form === 'full') fullSubscribers--
         updateWanted()
-        if (subscribers.size > 0) return
+        if (hasSubscribers()) return
 
         // Forget all transactions after the last subscriber. The masters replay the newest ones on the next
         // subscription.
@@ -165,7 +171,7 @@ export function createPending(deps: {
         )
       }),
     receive(by, { stream, offset, transactions }) {
-      if (subscribers.size === 0) return // sent before the master received the unsubscribe
+      if (!hasSubscribers()) return // sent before the master received the unsubscribe
       if (transactions.length === 0) masters.set(by, -Infinity)
 
       const nowMs = clock.nowMs()
