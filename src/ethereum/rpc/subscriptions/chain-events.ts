@@ -81,7 +81,7 @@ interface Resumption {
    * The replay calls `onWait` if it takes long or has to wait. `resume` then resolves with `resumed` at once,
    * so that the caller gets its response, and the replay continues.
    */
-  readonly consumer: Consumer & { readonly onWait: () => void }
+  readonly consumer: Consumer & { readonly owner: object; readonly onWait: () => void }
 }
 
 export interface ChainEvents {
@@ -200,8 +200,8 @@ class EventSystem implements ChainEvents {
   #renewedAtNumber = Number.NEGATIVE_INFINITY
 
   readonly #replayPermits = new Semaphore(RESUMING_MAX, { fairShare: true })
-  /** The owner of each replay that was reported as resumed before it ended. */
-  readonly #pausedReplays = new Map<string, Consumer['owner']>()
+  /** The replays of each owner that were reported as resumed before they ended. */
+  readonly #pausedReplays = new WeakMap<object, Set<string>>()
   /** Ends the wait of each consumer that is queued for a replay. */
   readonly #queuedResumes = new Map<string, AbortController>()
 
@@ -369,14 +369,19 @@ class EventSystem implements ChainEvents {
 
   resume(id: string, filter: SubscriptionFilter, consumer: Consumer, cursor: Cursor): Promise<ResumeOutcome> {
     const outcome = Promise.withResolvers<ResumeOutcome>()
+    const { owner = {} } = consumer
 
     const onWait = (): void => {
-      this.#pausedReplays.set(id, consumer.owner)
+      this.#pausedReplays.getOrInsertComputed(owner, () => new Set()).add(id)
       outcome.resolve('resumed')
     }
 
     // Start the replay synchronously, so that a `close` right after this call finds the consumer.
-    const ended = this.#resume(id, { filter, cursor, consumer: { ...consumer, onWait } }, this.#scope.signal)
+    const ended = this.#resume(
+      id,
+      { filter, cursor, consumer: { ...consumer, owner, onWait } },
+      this.#scope.signal,
+    )
     this.#scope.spawn('replay missed events', () => ended.then(outcome.resolve))
     return outcome.promise
   }
@@ -417,7 +422,7 @@ class EventSystem implements ChainEvents {
       (await orAborted(this.#replay(id, { filter, cursor, until: liveStart }, consumer), signal))
     this.#replayPermits.release(consumer.callerKey)
 
-    const wasReportedAsResumed = this.#pausedReplays.delete(id)
+    const wasReportedAsResumed = this.#pausedReplays.get(consumer.owner)?.delete(id) === true
     if (!isReplayed) {
       // If `resume` has already resolved, only `onLost` can still inform the consumer.
       if (wasReportedAsResumed && this.#consumers.has(id) && !signal.aborted) consumer.onLost('unreadable')
@@ -457,7 +462,7 @@ class EventSystem implements ChainEvents {
     // Report the subscription as resumed at once if another replay of the same connection is paused. Both may
     // be in one JSON-RPC batch. The paused replay would then keep its permit until the batch has its
     // response, which in turn would wait for this subscription.
-    if (owner !== undefined && [...this.#pausedReplays.values()].includes(owner)) onWait()
+    if ((this.#pausedReplays.get(owner)?.size ?? 0) > 0) onWait()
 
     const responseTimer = this.#deps.clock.after(RESUME_RESPONSE_MS, onWait)
     const closed = new AbortController()
@@ -471,7 +476,7 @@ class EventSystem implements ChainEvents {
 
     if (outcome === 'acquired' && !closed.signal.aborted) return true
     if (outcome === 'acquired') this.#replayPermits.release(callerKey)
-    this.#pausedReplays.delete(id)
+    this.#pausedReplays.get(owner)?.delete(id)
     return false
   }
 

@@ -88,9 +88,13 @@ function rig({ isPartial = false, blockReadMs = 0, generation = 1 } = {}) {
     isPartial ? { header: genesis.header, hashesBelow: new Uint8Array() } : genesis,
   )
   const clock = createVirtualClock()
+  const scanned: number[] = []
   const view = () => {
     const taken = store.view()
-    return { ...taken, changedBy: (n: number) => (clock.pause(blockReadMs), taken.changedBy(n)) }
+    return {
+      ...taken,
+      changedBy: (n: number) => (scanned.push(n), clock.pause(blockReadMs), taken.changedBy(n)),
+    }
   }
   const handle = handlerOn({ ...store, view }, undefined, clock)
   const chain: Frame[] = []
@@ -137,7 +141,7 @@ function rig({ isPartial = false, blockReadMs = 0, generation = 1 } = {}) {
     return JSON.parse((await responseOf(await request(body))) as string)
   }
   return {
-    ...{ store, chain, clock, reads, head, stateAt, build, serve, call },
+    ...{ store, chain, clock, reads, scanned, head, stateAt, build, serve, call },
     page: async (...params: unknown[]) => (await call(...params)).result,
     failWith: (error?: RpcError) => void (failure = error),
     add(block: NextBlock, keys?: 'plain' | 'hashed') {
@@ -485,6 +489,27 @@ test('a page of a slow store ends before its deadline', async () => {
     replica.clock.advance(100_000),
   ])
   assert.deepEqual([error, result?.more], [undefined, true])
+})
+
+test('callers that poll a new block share one index of its keys', async () => {
+  await using replica = rig()
+  for (const keys of ['plain', 'hashed'] as const)
+    for (const filter of FILTERS.slice(1)) {
+      replica.add(
+        {
+          accounts: ADDRESSES.map((address) => ({ address, after: account(2 + replica.chain.length) })),
+          slots: ADDRESSES.flatMap((address) =>
+            SLOTS.map((key) => ({ address, key, value: word(2 + replica.chain.length) })),
+          ),
+        },
+        keys,
+      )
+
+      // The first poll scans the block, and the second indexes it.
+      const first = await replica.page(filter)
+      for (let i = 0; i < 5; i++) assert.deepEqual(await replica.page(filter), first)
+      assert.equal(replica.scanned.splice(0).length, 2)
+    }
 })
 
 test('a first page cannot start above the finalized block at which it ends', async () => {

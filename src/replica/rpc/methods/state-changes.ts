@@ -51,6 +51,7 @@ import { sideBlock } from '#replica/rpc/view/side-chain.ts'
 import { offloadLargeBlock } from './block.ts'
 import { type ChangedAccount, type ChangedKey, selectKeys, valuesAt } from './block-delta.ts'
 import { INLINE_BLOCKS_MAX, PAGE_LENGTH_MAX, pageBlocksMax } from './paged-logs.ts'
+import { selectChanges } from './recent-changes.ts'
 
 const EVENT_KEYS_MAX = replicaRpcLimits.deltaKeysMax.value
 const PAGE_KEYS_MAX = replicaRpcLimits.statePageKeysMax.value
@@ -115,9 +116,8 @@ export function* stateChanges(params: unknown, context: RpcContext): Steps<State
     }
 
     offloadLargeBlock(context, number)
-    const stored = storeView.changedBy(number)
-    const changed = yield* selectKeys(stored, matcher.hashed, context)
-    scannedKeys += stored.keys.length
+    const changed = yield* selectChanges(number, matcher.hashed, context)
+    scannedKeys += changed.examined
     matchedKeys += changed.keys.length
 
     if (hasEvents && matchedKeys > PAGE_KEYS_MAX) break

@@ -105,6 +105,15 @@ export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
   }
 }
 
+/**
+ * Counts a use of something that is not cached, and returns true at the second one. An index is built then, because a single
+ * caller would not gain from it, and one that is too large for the cache must not be built for each caller.
+ */
+export function isSecondUse(cache: ResultCache, key: string): boolean {
+  const uses = cache.get(`uses of ${key}`, () => ({ heldBytes: 0, count: 0 }))
+  return uses !== undefined && ++uses.count === 2
+}
+
 const HIT = { outcome: 'hit' } as const
 const MISS = { outcome: 'miss' } as const
 

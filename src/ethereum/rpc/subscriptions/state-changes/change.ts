@@ -10,6 +10,7 @@ import { fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
 import type { StateFilter } from '#ethereum/rpc/decode/state-filter.ts'
 import type { Json } from '#ethereum/rpc/encode/encode.ts'
 import { transientKeccak256 } from '#ethereum/revm/keccak.ts'
+import { EventIndex, type Keys } from './event-index.ts'
 
 type Storage = Record<string, Record<string, string>>
 
@@ -40,19 +41,10 @@ export type StateChange = StateDelta & {
 /** The result of `drover_getStateChanges`. */
 export type StatePage = { readonly changes: StateChange[]; readonly cursor: string; readonly more: boolean }
 
-/** Maps each wanted key, in the form in which an event may have it, to its plain form. */
-type Keys = ReadonlyMap<string, string>
-
 /** A filter's lists, for plain and for hashed keys. An absent list matches every key. */
 export type StateMatcher = Readonly<
   Record<'plain' | 'hashed', { readonly addresses: Keys | undefined; readonly slots: Keys | undefined }>
 >
-
-/**
- * The most keys of a filter that are looked up one by one. For more, it is cheaper to scan the keys of the
- * event.
- */
-const LOOKUPS_MAX = 16
 
 /** Hashes the keys of a filter. */
 export function matcherOf({ address, slots }: StateFilter): StateMatcher {
@@ -73,12 +65,14 @@ export function emptyDelta(): Required<StateDelta> {
 /**
  * Returns the part of an event that a filter selects. Hashed keys that the filter names become plain, and optional
  * fields that are empty are left out.
+ *
+ * @param index pass the same one for all filters of an event, so that each costs only its own keys and its result
  */
-export function narrow(change: StateChange, matcher: StateMatcher): StateChange {
+export function narrow(change: StateChange, matcher: StateMatcher, index = new EventIndex()): StateChange {
   const out = emptyDelta()
-  copyAccounts(change, matcher, out)
+  copyAccounts(change, matcher, { index, out })
   // An empty list of slots selects no storage at all.
-  if (matcher.plain.slots?.size !== 0) copyStorage(change, matcher, out)
+  if (matcher.plain.slots?.size !== 0) copyStorage(change, matcher, { index, out })
 
   const { number, hash, parentHash, reorg } = change
   const { accounts, storage, ...optional } = out
@@ -86,23 +80,29 @@ export function narrow(change: StateChange, matcher: StateMatcher): StateChange 
   return { number, hash, parentHash, reorg, accounts, storage, ...Object.fromEntries(present) }
 }
 
+interface Copy {
+  readonly index: EventIndex
+  readonly out: Required<StateDelta>
+}
+
 /** Copies the accounts that a filter selects to `out`. */
-function copyAccounts(change: StateDelta, { plain, hashed }: StateMatcher, out: Required<StateDelta>): void {
-  for (const [address, fields] of select(change.accounts, plain.addresses)) out.accounts[address] = fields
+function copyAccounts(change: StateDelta, { plain, hashed }: StateMatcher, { index, out }: Copy): void {
+  for (const [address, fields] of index.select(change.accounts, plain.addresses))
+    out.accounts[address] = fields
 
   const target = hashed.addresses === undefined ? out.hashedAccounts : out.accounts
-  for (const [hash, fields] of select(change.hashedAccounts, hashed.addresses))
+  for (const [hash, fields] of index.select(change.hashedAccounts, hashed.addresses))
     target[hashed.addresses?.get(hash) ?? hash] = fields
 }
 
 /** Copies the slots that a filter selects to `out`, and its accounts whose storage was cleared or invalidated. */
-function copyStorage(change: StateDelta, { plain, hashed }: StateMatcher, out: Required<StateDelta>): void {
-  for (const [address, slots] of select(change.storage, plain.addresses))
-    for (const [slot, value] of select(slots, plain.slots)) (out.storage[address] ??= {})[slot] = value
+function copyStorage(change: StateDelta, { plain, hashed }: StateMatcher, { index, out }: Copy): void {
+  for (const [address, slots] of index.selectStorage(change.storage, plain))
+    for (const [slot, value] of index.select(slots, plain.slots)) (out.storage[address] ??= {})[slot] = value
 
   // A hashed slot becomes plain only if the filter names both its address and its key.
-  for (const [account, slots] of select(change.hashedStorage, hashed.addresses))
-    for (const [hash, value] of select(slots, hashed.slots)) {
+  for (const [account, slots] of index.selectStorage(change.hashedStorage, hashed))
+    for (const [hash, value] of index.select(slots, hashed.slots)) {
       const address = hashed.addresses?.get(account)
       const slot = hashed.slots?.get(hash)
       if (address !== undefined && slot !== undefined) (out.storage[address] ??= {})[slot] = value
@@ -111,8 +111,8 @@ function copyStorage(change: StateDelta, { plain, hashed }: StateMatcher, out: R
 
   const namesAddresses = hashed.addresses !== undefined
   for (const [list, hashedList] of LISTS) {
-    out[list].push(...named(change[list], plain.addresses))
-    out[namesAddresses ? list : hashedList].push(...named(change[hashedList], hashed.addresses))
+    out[list].push(...index.selectNamed(change[list], plain.addresses))
+    out[namesAddresses ? list : hashedList].push(...index.selectNamed(change[hashedList], hashed.addresses))
   }
 }
 
@@ -121,16 +121,3 @@ const LISTS = [
   ['clearedStorage', 'hashedClearedStorage'],
   ['invalidatedStorage', 'hashedInvalidatedStorage'],
 ] as const
-
-/** Lists the entries of a record whose keys are wanted. */
-function select<T>(record: Record<string, T> = {}, wanted: Keys | undefined): [key: string, value: T][] {
-  const keys = wanted !== undefined && wanted.size <= LOOKUPS_MAX ? [...wanted.keys()] : Object.keys(record)
-  return keys
-    .filter((key) => key in record && wanted?.has(key) !== false)
-    .map((key) => [key, record[key] as T])
-}
-
-/** Returns the wanted accounts of a list in their plain form, or the whole list if every account is wanted. */
-function named(accounts: readonly string[] = [], wanted: Keys | undefined): readonly string[] {
-  return wanted === undefined ? accounts : accounts.flatMap((account) => wanted.get(account) ?? [])
-}

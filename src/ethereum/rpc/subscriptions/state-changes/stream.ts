@@ -35,6 +35,7 @@ import type { EventMetrics } from '#ethereum/rpc/subscriptions/metrics.ts'
 import { type BlockReader, type BodyRequester, responseOf } from '#ethereum/rpc/subscriptions/read-block.ts'
 import { type Cursor, cursorAt, cursorText, parseCursor } from '#ethereum/rpc/subscriptions/resume/cursor.ts'
 import { matcherOf, narrow, type StateChange, type StateMatcher, type StatePage } from './change.ts'
+import { EventIndex } from './event-index.ts'
 
 const BACKLOG_BYTES_MAX = subscriptionLimits.stateBacklogBytesMax.value
 /** The age of a connection's oldest unsent event at which its subscriptions pause. */
@@ -409,6 +410,7 @@ export class StateStream {
 
     const { position } = end.to
     const cursors = changes.map((change) => cursorAt({ position, head: refOf(change) }, end.generation))
+    const index = new EventIndex()
     let sliceEndsMs = clock.nowMs() + SLICE_MS
     let holdEndsMs = clock.nowMs() + HOLD_MS
     const served: Subscriber[][] = []
@@ -431,7 +433,7 @@ export class StateStream {
 
         const matcher = (first.matcher ??= matcherOf(first.filter))
         const events = changes.map((change, i) => ({
-          result: utf8(JSON.stringify(narrow(change, matcher))),
+          result: utf8(JSON.stringify(narrow(change, matcher, index))),
           at: cursors[i] as Cursor,
         }))
 
