@@ -254,11 +254,11 @@ function receiptReaders(storeView: StoreView, at: ReadAt) {
         (frame) => receiptsOf(frame)[index] as StoredReceipt,
         (n) => storeView.receipt(n, index),
       ),
-    logs: (number, visit) =>
+    logs: (number, visit, firstIndex) =>
       at(
         number,
         (frame) => visitLogs(frame, visit),
-        (n) => storeView.logs(n, visit),
+        (n) => storeView.logs(n, visit, firstIndex),
       ),
   } satisfies Partial<StoreView>
 }

@@ -6,6 +6,7 @@ import { equalBytes } from '#base/lib/bytes.ts'
 import { createPrng } from '#base/lib/prng.ts'
 import { reading } from '#base/io/storage/key-value.ts'
 import { openStore } from '#store/open-store.ts'
+import { PART_BYTES } from '#store/parts.ts'
 import { withView } from '#store/store.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
@@ -69,4 +70,29 @@ test('the log index finds a log whose index does not fit in a posting', () => {
   const { add, search } = begin()
   add([...new Array<number>(65_540).fill(1), 2])
   assert.ok(search(makeAddress(2), 1, 1).includes('1 65540'))
+})
+
+test('a search for many terms finds exactly their logs, and reads each row of the index once', () => {
+  const { kv, add } = begin()
+  const senders = Array.from({ length: 4_000 }, (_, i) => i % 2_000)
+  add(senders)
+
+  const wanted = Array.from({ length: 1_000 }, (_, i) => 5 * i)
+  const search = new LogSearch({ addresses: wanted.map(makeAddress), topics: [] })
+  let reads = 0
+  const candidates = reading(kv, (tx) => {
+    const counted: Pick<typeof tx, 'get' | 'seek' | 'next'> = {
+      get: (...args) => tx.get(...args),
+      seek: (...args) => (reads++, tx.seek(...args)),
+      next: (...args) => (reads++, tx.next(...args)),
+    }
+    return search.candidates(counted, 1, 1)
+  })
+
+  assert.deepEqual(
+    candidates.get(1),
+    [...senders.keys()].filter((i) => i % 5 === 0),
+  )
+  // A posting has 8 bytes. A few more reads list the runs.
+  assert.ok(reads <= (8 * senders.length) / PART_BYTES + 8, `${reads} reads`)
 })

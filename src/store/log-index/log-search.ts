@@ -44,7 +44,7 @@ type Found = Map<number, readonly number[] | 'any'>
 
 /** One position of a filter: the address or a topic. */
 interface Position {
-  /** The term hashes of the values that the filter accepts at this position. */
+  /** The term hashes of the values that the filter accepts at this position, ascending. */
   readonly terms: readonly number[]
   /** The number of blocks that this position has matched so far; undefined if it was never searched. */
   found: number | undefined
@@ -114,7 +114,8 @@ export function* epochsOf(from: number, to: number): Generator<readonly [number,
 }
 
 function position(at: number, alternatives: readonly Uint8Array[]): Position {
-  return { terms: [...new Set(alternatives.map((bytes) => termHash(at, bytes)))], found: undefined }
+  const terms = new Set(alternatives.map((bytes) => termHash(at, bytes)))
+  return { terms: [...terms].sort((a, b) => a - b), found: undefined }
 }
 
 /** Reads the postings of one position's terms, and returns the matching logs by block. */
@@ -138,12 +139,8 @@ function read(
     if (list.length < LISTED_LOGS_MAX) list.push(logIndex)
   }
 
-  for (const term of terms)
-    for (const run of runs)
-      for (const { from, to } of ranges) {
-        pace()
-        visitPostings(tx, run, { term, from, to }, addPosting)
-      }
+  for (const run of runs)
+    for (const { from, to } of ranges) visitPostings(tx, run, { terms, from, to, pace }, addPosting)
 
   return new Map([...lists].map(([block, indexes]) => [block, ordered(indexes)]))
 }

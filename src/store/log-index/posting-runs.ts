@@ -8,6 +8,8 @@
  *     row key (bytes)   = 0xf0 + level ‖ first block 4 ‖ last posting 8
  */
 import { concatBytes } from '#base/lib/bytes.ts'
+import type { Pace } from '#base/lib/pace.ts'
+import { partitionPoint } from '#base/lib/partition-point.ts'
 import type { ReadTx, WriteTx } from '#base/io/storage/key-value.ts'
 import { getU32, putU32 } from '#store/codec/bytes.ts'
 import { PART_BYTES } from '#store/parts.ts'
@@ -115,23 +117,40 @@ export function runsOf(tx: Seeks, { from, to }: BlockRange): Uint8Array[] {
   return runs
 }
 
-/** Visits a term's postings in one run, ascending. `visit` must not read the store. */
+/**
+ * Visits the postings of ascending terms in one run. Terms that are in the same row share its read, so a long list costs at most
+ * one pass over the run. `visit` must not read the store.
+ */
 export function visitPostings(
   tx: Seeks,
   run: Uint8Array,
-  wanted: BlockRange & { readonly term: number },
+  { terms, from, to, pace }: BlockRange & { readonly terms: readonly number[]; readonly pace: Pace },
   visit: (block: number, logIndex: number) => void,
 ): void {
-  const { term, from, to } = wanted
-  const least = postingOf(term, from, 0)
-  const most = postingOf(term, to, ANY_LOG)
-
-  for (let row = tx.seek('postings', keyOf(run, least)); row && rowIn(run, row); row = tx.next('postings')) {
+  /** The number of postings of the current row, which is in `bytes`. */
+  let count = 0
+  const postingAt = (index: number): number => view.getFloat64(index * POSTING_BYTES)
+  const load = (row: ReturnType<Seeks['seek']>): boolean => {
+    if (row === undefined || !rowIn(run, row)) return false
     bytes.set(row.value)
-    for (let at = 0, end = row.value.length; at < end; at += POSTING_BYTES) {
-      const posting = view.getFloat64(at)
-      if (posting > most) return
-      if (posting < least) continue
+    count = row.value.length / POSTING_BYTES
+    return true
+  }
+
+  for (const term of terms) {
+    pace()
+    const least = postingOf(term, from, 0)
+    const most = postingOf(term, to, ANY_LOG)
+    const isInRow = count > 0 && least <= postingAt(count - 1)
+    if (!isInRow && !load(tx.seek('postings', keyOf(run, least)))) return
+
+    for (let at = partitionPoint(count, (index) => postingAt(index) < least); ; at++) {
+      if (at === count) {
+        if (!load(tx.next('postings'))) return
+        at = 0
+      }
+      const posting = postingAt(at)
+      if (posting > most) break
 
       // The distance from `least` has the block's offset from `from` in its high bits, and the log index in its low 16.
       const distance = posting - least

@@ -1,5 +1,6 @@
 /** Decodes the filter object of eth_getLogs (geth's filters.FilterCriteria) and matches logs against it. */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { addressKey, wordKey } from '#ethereum/chain/codec/map-key.ts'
 import { bloomMayContain } from '#ethereum/chain/transaction/bloom.ts'
 import { failed } from '#ethereum/rpc/server/errors.ts'
 import { decodeBytes, invalidArgument } from './geth-hex.ts'
@@ -160,19 +161,32 @@ export function mayMatch({ addresses, topics }: LogFilter, bloom: Uint8Array): b
   return any(addresses) && topics.every(any)
 }
 
-/** Returns true if the log's address and topics match the filter. The block range is not checked. */
-export function matches({ addresses, topics }: LogFilter, log: RawLog): boolean {
-  const { bytes, addressAt, topicsAt, topicCount } = log
-  if (topics.length > topicCount || !isOneOf(addresses, bytes, addressAt)) return false
-  for (let i = 0; i < topics.length; i++)
-    if (!isOneOf(topics[i] as readonly Uint8Array[], bytes, topicsAt + TOPIC_BYTES * i)) return false
-  return true
+/** Returns the test of whether a log's address and topics match a filter. The block range is not checked. */
+export function logTestOf({ addresses, topics }: Omit<LogFilter, 'where'>): (log: RawLog) => boolean {
+  const hasAddress = termTestOf(addresses, addressKey)
+  const topicTests = topics.map((alternatives) => termTestOf(alternatives, wordKey))
+
+  return ({ bytes, addressAt, topicsAt, topicCount }) => {
+    if (topicTests.length > topicCount || !hasAddress(bytes, addressAt)) return false
+    for (let i = 0; i < topicTests.length; i++)
+      if (!(topicTests[i] as TermTest)(bytes, topicsAt + TOPIC_BYTES * i)) return false
+    return true
+  }
 }
 const TOPIC_BYTES = 32
+/** The most alternatives that are compared one by one. More are looked up in a set. */
+const COMPARISONS_MAX = 16
 
-/** Returns true if `wanted` is empty or one of its entries equals the bytes at offset `at`. */
-function isOneOf(wanted: readonly Uint8Array[], bytes: Uint8Array, at: number): boolean {
-  return wanted.length === 0 || wanted.some((one) => equalsAt(one, bytes, at))
+type TermTest = (bytes: Uint8Array, at: number) => boolean
+
+/** Returns the test of whether `wanted` is empty, or has the bytes at an offset. */
+function termTestOf(wanted: readonly Uint8Array[], keyOf: typeof wordKey): TermTest {
+  if (wanted.length <= COMPARISONS_MAX)
+    return (bytes, at) => wanted.length === 0 || wanted.some((one) => equalsAt(one, bytes, at))
+
+  // Build the set at its first use, because many queries have no candidate.
+  let keys: ReadonlySet<string> | undefined
+  return (bytes, at) => (keys ??= new Set(wanted.map((one) => keyOf(one)))).has(keyOf(bytes, at))
 }
 
 function equalsAt(wanted: Uint8Array, bytes: Uint8Array, at: number): boolean {

@@ -15,6 +15,9 @@ import { type ChainBuilder, createChainBuilder, makeAddress } from '#store/testi
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { logMethods } from './logs.ts'
+import { PART_LOGS } from './recent-logs.ts'
+import type { StoreView } from '#store/store-view.ts'
+import { type RpcContext, ScanPaused } from '#replica/rpc/view/rpc-context.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { DEFAULT_SETTINGS } from '#ethereum/rpc/server/settings.ts'
 import { REPLICA_DEFAULTS } from '#replica/testing/defaults.ts'
@@ -62,11 +65,15 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   },
   { weight: 1, arbitrary: fc.constant({ kind: 'reopen' as const }) },
 )
+/** A short list of values, or one that is made long by values that no log has. */
+const alternatives = fc
+  .tuple(fc.array(value, { maxLength: 2 }), fc.constantFrom(0, 0, 0, 40))
+  .map(([values, absent]) => [...values, ...Array.from({ length: absent }, (_, i) => 10 + i)])
 const query = fc.record<Query>({
   from: fc.nat(12),
   length: fc.nat(12),
-  addresses: fc.array(value, { maxLength: 2 }),
-  topics: fc.array(fc.array(value, { maxLength: 2 }), { maxLength: 4 }),
+  addresses: alternatives,
+  topics: fc.array(alternatives, { maxLength: 4 }),
 })
 
 test('eth_getLogs matches a full scan for any index progress and any reorgs', async () => {
@@ -84,7 +91,8 @@ test('eth_getLogs matches a full scan for any index progress and any reorgs', as
           if (each.kind === 'reopen') store = openStore(kv, { compress: stored })
           else run(store, chain, frames, each, String(i))
         }
-        for (const each of queries) compare(store, frames, each)
+        const cache = createResultCache(10_000_000, createMeterRegistry())
+        for (const each of queries) compare(store, frames, each, { cache })
         store.commit((writer) => assert.ok(writer.index(1_000_000)))
         for (const each of queries) compare(store, frames, each)
         assert.deepEqual(dumpTables(kv).postings, dumpTables(reindexed(chain, frames)).postings)
@@ -92,6 +100,66 @@ test('eth_getLogs matches a full scan for any index progress and any reorgs', as
     ),
     { numRuns: 50 },
   )
+})
+
+/** Creates a store whose head has three parts of logs. The topics of a log are 1 and its index modulo 250. */
+function storeWithLargeBlock() {
+  const chain = createChainBuilder({ number: FIRST_NUMBER })
+  const kv = memoryKeyValue()
+  const store = openStore(kv, { compress: stored })
+  store.initialise(chain.identity, chain.genesis)
+
+  const logs = Array.from({ length: 2 * PART_LOGS + 10 }, (_, i) =>
+    makeLog({ address: 0, topics: [1, i % 250] }),
+  )
+  const frame = chain.next({ parent: chain.genesis, logs: [logs] })
+  store.commit((writer) => writer.apply(frame))
+  return { store, frames: [frame], logs, cache: createResultCache(10_000_000, createMeterRegistry()) }
+}
+
+const walletQuery = (wallet: number): Query => ({
+  from: 1,
+  length: 0,
+  addresses: [0],
+  topics: [[1], [wallet]],
+})
+
+for (const canSeek of [true, false])
+  test(`eth_getLogs shares an index of a block that the store has not indexed, if its view ${canSeek ? 'can' : 'cannot'} seek`, () => {
+    const { store, frames, logs, cache } = storeWithLargeBlock()
+    const view = store.view()
+    let read = 0
+    const storeView: StoreView = {
+      ...view,
+      logs: (number, visit, from) => view.logs(number, (log) => (read++, visit(log)), canSeek ? from : 0),
+    }
+
+    // The first query scans the block, and the second indexes it.
+    for (const wallet of [0, 1]) compare(store, frames, walletQuery(wallet), { storeView, cache })
+    read = 0
+    for (const wallet of [2, 95, 96, 249, 251])
+      compare(store, frames, walletQuery(wallet), { storeView, cache })
+    assert.ok(read <= (canSeek ? logs.length / 50 : 10 * logs.length), `${read} logs`)
+    view.release()
+  })
+
+test('eth_getLogs can pause between the parts of a large block, whether or not they have an index', () => {
+  const { store, frames, cache } = storeWithLargeBlock()
+  for (const wallet of [0, 1, 2]) {
+    let pauses = 0
+    let checks = 0
+    for (let resumed: unknown; ; pauses++) {
+      const turn = { resumed, isOver: () => wallet > 0 || ++checks % 50 === 0 } as RpcContext['turn']
+      try {
+        compare(store, frames, walletQuery(wallet), { cache, turn })
+        break
+      } catch (error) {
+        if (!(error instanceof ScanPaused)) throw error
+        resumed = error.progress
+      }
+    }
+    assert.ok(pauses >= 2)
+  }
 })
 
 function run(
@@ -131,7 +199,12 @@ function reindexed(chain: ChainBuilder, frames: readonly Frame[]): KeyValue {
   return kv
 }
 
-function compare(store: Store, frames: readonly Frame[], { from, length, addresses, topics }: Query): void {
+function compare(
+  store: Store,
+  frames: readonly Frame[],
+  { from, length, addresses, topics }: Query,
+  context: Partial<RpcContext> = {},
+): void {
   const head = FIRST_NUMBER + frames.length
   const first = Math.min(head, FIRST_NUMBER + from)
   const last = Math.min(head, first + length)
@@ -145,7 +218,7 @@ function compare(store: Store, frames: readonly Frame[], { from, length, address
     .filter(({ block }) => block.header.number >= first && block.header.number <= last)
     .flatMap((frame) => allLogs(frame))
     .filter(({ log }) => matchesQuery(log, addresses, topics))
-  const found = getLogs(store, filter)
+  const found = getLogs(store, filter, context)
   assert.deepEqual(
     found.map(({ blockHash, logIndex, transactionHash, data }) => [
       blockHash,
@@ -186,7 +259,7 @@ function matchesQuery(
 
 type Found = Record<'blockHash' | 'logIndex' | 'transactionHash' | 'data', string>
 
-function getLogs(store: Store, filter: object): Found[] {
+function getLogs(store: Store, filter: object, context: Partial<RpcContext>): Found[] {
   const storeView = store.view()
   const { head, safe, finalized } = storeView.heads
   try {
@@ -201,6 +274,7 @@ function getLogs(store: Store, filter: object): Found[] {
       nowMs: () => 0,
       cache: createResultCache(0, createMeterRegistry()),
       pace: unpaced,
+      ...context,
     })
     assert.ok('parts' in result)
     return JSON.parse(fromUtf8(joinParts(result.parts))) as Found[]

@@ -1,6 +1,6 @@
 /**
  * eth_getLogs. The log index supplies the candidate logs of indexed blocks, and header blooms supply the
- * candidate blocks above the index. Candidates are then matched against the stored logs, so a query reads
+ * candidate blocks above the index. The newest of those have an index in memory (recent-logs.ts). Candidates are then matched against the stored logs, so a query reads
  * little more than it returns.
  *
  * The index is divided into *epochs* of `EPOCH_BLOCKS` blocks. An epoch's entries are in one or more sorted
@@ -19,7 +19,7 @@ import {
   checkAlternatives,
   logFilter,
   type LogFilter,
-  matches,
+  logTestOf,
   mayMatch,
 } from '#ethereum/rpc/decode/filter.ts'
 import { encodedJson, JSON_TEXT, type JsonBytes, ownJsonBytes } from '#ethereum/rpc/encode/json-bytes.ts'
@@ -57,6 +57,7 @@ import {
   tooManyLogs,
 } from '#ethereum/rpc/server/size-errors.ts'
 import { type BlockLogs, CachedLogs, type LogCache, logCacheFor } from './log-cache.ts'
+import { visitRecentLogs } from './recent-logs.ts'
 import { requireCommittedLogs } from './uncommitted-logs.ts'
 
 /** Size limit of an unpaged result. It leaves space for the other responses of its batch. */
@@ -72,6 +73,8 @@ const CHEAP_SEEKS_MAX = 512
 const RUNS_PER_EPOCH = 8
 /** Within a block, the scan checks after this many logs whether its time slice is over. */
 const LOGS_PER_CHECK = 64
+/** The blocks at the head whose logs get an index in memory, for as long as the store has not indexed them. */
+const RECENT_BLOCKS = 16
 /** The number of epochs whose index is loaded from disk concurrently. */
 const PREFETCHED_EPOCHS = 64
 
@@ -155,7 +158,7 @@ function writeMatching(
   { from, to }: BlockRange,
   options: ReadOptions,
 ): LogCursor | undefined {
-  const { storeView, pace, turn } = options.context
+  const { storeView, turn } = options.context
   const resumed = turn?.resumed as ScanProgress | undefined
   const writer = createLogWriter(out, filter, { ...options, range: { from, to }, resumed })
 
@@ -199,7 +202,8 @@ function writeMatching(
   let unread = begin
   const scanTo = (last: number): void => {
     const range = { from: unread, to: last, firstIndex: resumed?.logIndex ?? 0 }
-    if (unread <= last) visitCandidates(filter, range, { storeView, pace, onBlock }, visit)
+    if (unread <= last)
+      visitCandidates(filter, range, { context: options.context, onBlock, onLog: pauseIfOver }, visit)
     writer.endBlock(cache)
     unread = last + 1
   }
@@ -217,22 +221,24 @@ function writeMatching(
   return writer.next()
 }
 
+interface Scan {
+  readonly context: Pick<RpcContext, 'storeView' | 'pace' | 'cache' | 'head'>
+  /** Called periodically with a block number, when exactly the candidates below that block have been visited. */
+  readonly onBlock?: (number: number) => void
+  /** Called likewise within a large block, when exactly the candidates before a log have been visited. */
+  readonly onLog?: (number: number, logIndex: number) => void
+}
+
 /**
  * Visits the logs that may match, in order, until `visit` returns false.
  *
  * @param range.firstIndex logs of the first block before this one may be skipped
- * @param context.onBlock called periodically with a block number, when exactly the candidates below that
- * block have been visited
  * @returns true if all candidates were visited
  */
 export function visitCandidates(
   filter: LogFilter,
   { from, to, firstIndex = 0 }: BlockRange & { readonly firstIndex?: number },
-  {
-    storeView,
-    pace,
-    onBlock,
-  }: Pick<RpcContext, 'storeView' | 'pace'> & { readonly onBlock?: (number: number) => void },
+  { context: { storeView, pace, cache, head }, onBlock, onLog }: Scan,
   visit: (number: number, log: StoredLog) => boolean,
 ): boolean {
   const search = new LogSearch(filter, pace)
@@ -269,8 +275,15 @@ export function visitCandidates(
   for (let number = Math.max(from, indexedTo + 1); number <= to; number++) {
     reached = number
     onBlock?.(number)
-    if (search.isUnfiltered() || mayHaveMatch(filter, storeView, number))
-      storeView.logs(number, (log) => take(number, log), number === from ? firstIndex : 0)
+
+    const start = { number, firstIndex: number === from ? firstIndex : 0 }
+    const takeLog = (log: StoredLog): boolean => take(number, log)
+    const mayHaveLogs = search.isUnfiltered() || mayHaveMatch(filter, storeView, number)
+    const isShared = !search.isUnfiltered() && head.head.number - number < RECENT_BLOCKS
+    const onPart = (logIndex: number): void => onLog?.(number, logIndex)
+    if (mayHaveLogs && isShared) visitRecentLogs(filter, start, { storeView, cache, onPart }, takeLog)
+    else if (mayHaveLogs) storeView.logs(number, takeLog, start.firstIndex)
+
     if (!shouldContinue) return false
     pace()
   }
@@ -413,6 +426,7 @@ function createLogWriter(
   }: ReadOptions & { readonly range: BlockRange; readonly resumed: ScanProgress | undefined },
 ) {
   const { storeView, pace, settings } = context
+  const matches = logTestOf(filter)
   const isLaterPage = pageStart !== undefined && pageStart.count > 0
   /** The limit on the number of logs, where 0 means that none applies. */
   const logsMax = range.from === range.to || isLaterPage ? 0 : settings.logsMax
@@ -471,7 +485,7 @@ function createLogWriter(
       pace()
       const isOnEarlierPage =
         pageStart !== undefined && number === pageStart.number && log.logIndex < pageStart.logIndex
-      if (isOnEarlierPage || !matches(filter, log)) return true
+      if (isOnEarlierPage || !matches(log)) return true
 
       if (exceeds(count + 1, logsMax)) throw tooManyLogs(logsMax, { from: range.from, to: number - 1 })
       // Offload a result that is too large to pause, because only a compute thread can split it into pages.

@@ -20,7 +20,7 @@ import {
 import { utf8 } from '#base/lib/bytes.ts'
 import { assertStored } from '#base/lib/assert.ts'
 import type { EncodedResult } from '#ethereum/rpc/server/response.ts'
-import { checkAlternatives, type LogFilter, logFilter, matches } from '#ethereum/rpc/decode/filter.ts'
+import { checkAlternatives, type LogFilter, logFilter, logTestOf } from '#ethereum/rpc/decode/filter.ts'
 import { invalidArgument } from '#ethereum/rpc/decode/geth-hex.ts'
 import {
   hexUint,
@@ -257,7 +257,8 @@ function writeSegments(
   segments: readonly Segment[],
   { filter, limit, lowest, highest, context }: Page,
 ): Cursor | undefined {
-  const { pace, head } = context
+  const { pace, cache, head } = context
+  const matches = logTestOf(filter)
   const { chainFrom } = context.storeView // pruning may move it during the scan
   let count = 0
   for (const segment of segments) {
@@ -289,10 +290,10 @@ function writeSegments(
         const { storeView } = part
         let block: LogContext | undefined
         let shared: ReturnType<typeof createLogContext> | undefined
-        visitCandidates(filter, part, { storeView, pace }, (number, log) => {
+        visitCandidates(filter, part, { context: { storeView, pace, cache, head } }, (number, log) => {
           pace()
           const { transactionIndex, logIndex } = log
-          if (!matches(filter, log)) return true
+          if (!matches(log)) return true
           return add(number, logIndex, () => {
             if (block?.number !== number) {
               block = storeView.logContext(number)
