@@ -6,6 +6,7 @@
  * between two consecutive announcements on one connection. It cannot know this for the time before it
  * connected, or for a node that it polls.
  */
+import { blocksLasting } from '#ethereum/chain/block/window.ts'
 import { LRUCache } from 'lru-cache'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 
@@ -13,7 +14,7 @@ import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
  * How many announcements are kept while the master is busy. Once an announcement is evicted, the master no
  * longer knows which blocks the node skipped on its way to that head, and treats all of them as heads.
  */
-const ANNOUNCED_MAX = 256
+const ANNOUNCED_MAX = blocksLasting(5 * 60_000)
 
 export class AnnouncedHeads {
   /** The announced heads for which `consume` has not been called yet. */

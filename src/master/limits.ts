@@ -78,7 +78,7 @@ export const masterLimits = {
   clientLagTimeoutMs: {
     value: 2_000,
     unit: 'ms',
-    what: "time that the node may be more than 3 blocks behind the cluster's head",
+    what: "time that the node may be more than 3 blocks and 2 s behind the cluster's head",
     over: 'the master enters the condition `master/client-behind`',
   },
   feedSilenceTimeoutMs: {

@@ -212,7 +212,14 @@ class StagedMaster implements Master {
     this.#conditions = conditions
     this.#reported = reported
 
-    this.#health = new HealthChecks({ options, deps, nodeHead, conditions, clusterHead })
+    this.#health = new HealthChecks({
+      options,
+      deps,
+      nodeHead,
+      conditions,
+      clusterHead,
+      blockTime: this.#blockTime,
+    })
     this.maintenance = new Maintenance({
       options,
       deps,

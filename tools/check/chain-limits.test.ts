@@ -53,7 +53,7 @@ const OTHERS = {
     suspendedBytesMax pausedScanBytesMax waitingBatchBytesMax filterRecordsBytesMax stalledReadsMax
     trackedTransactionsMax trackedTransactionsBytesMax pendingTransactionsMax upstreamCallsMax
     linkCallsMax linkTransactionsMax auditQueueBytesMax links:QUEUED_BYTES_MAX
-    segmented-log:PENDING_BYTES_MAX http:QUEUED_BYTES_MAX caller:OUTBOX_BYTES_MAX local:CACHED_BYTES_MAX
+    publish-queue:QUEUED_BYTES_MAX segmented-log:PENDING_BYTES_MAX http:QUEUED_BYTES_MAX caller:OUTBOX_BYTES_MAX local:CACHED_BYTES_MAX
     filter-methods:ALWAYS_HELD_BYTES request-slots:LATE_BYTES_MAX inbox:WINDOW_BYTES socket-session:BUFFERED_BYTES_MAX`,
   caches: `sentTransactionsMax sentTransactionsPerCallerMax historyCacheBytesMax fetchedStateBytesMax
     host:EMPTY filter-cache:CHARACTERS_MAX recent-transactions:CHARACTERS_MAX

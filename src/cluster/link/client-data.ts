@@ -2,6 +2,7 @@
  * Derives from a master's status which data its node has: whether it has a block, and how much history it
  * keeps.
  */
+import { type BlockWindow, windowBlocks } from '#ethereum/chain/block/window.ts'
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { hasBlock } from '#ethereum/chain/block/client-chain.ts'
 import type { Need } from '#ethereum/rpc/methods/need.ts'
@@ -11,7 +12,12 @@ import type { ClientStatus } from './codec/master-status.ts'
  * How many blocks apart two nodes may be at times, although they follow the same chain or keep equally long
  * histories.
  */
-export const SKEW_BLOCKS = 8
+export const SKEW: BlockWindow = { blocks: 8, minMs: 5_000 }
+
+/** Returns the blocks of `SKEW` on a node's chain. */
+export function skewBlocks(client: ClientStatus | undefined): number {
+  return windowBlocks(SKEW, client?.chain?.blockTimeMs)
+}
 
 /**
  * The data that a call reads: its kind (`resource`), and the numbers of its blocks (`range`) or the block or
@@ -53,7 +59,7 @@ export function lookupOf({ named }: Read): Read {
 
 /**
  * Returns true if the node `other` is known to keep the data for a read that the node `lacking` has pruned.
- * The number of blocks that `other` keeps must be larger by more than `SKEW_BLOCKS`. A node that has older
+ * The number of blocks that `other` keeps must be larger by more than `SKEW`. A node that has older
  * data only because it lags does not count, since it prunes that data as soon as it catches up.
  */
 export function keepsMore(
@@ -65,7 +71,7 @@ export function keepsMore(
 
   const otherOldest = oldestAt(other, read)
   const lackingOldest = oldestAt(lacking, read)
-  const hasLongerHistory = other.number - otherOldest > lacking.number - lackingOldest + SKEW_BLOCKS
+  const hasLongerHistory = other.number - otherOldest > lacking.number - lackingOldest + skewBlocks(other)
 
   // If the read's blocks are unknown, assume that it needs the oldest ones that `other` has.
   const { from, to } = read.range ?? { from: otherOldest, to: otherOldest + 1 }

@@ -2,15 +2,8 @@
  * Maps the *phases* that a gateway reports for each replica and each master's node, such as `draining` or
  * `silent`, to the member states that the dashboard shows.
  */
+import { TOLERATED_LAG, windowBlocks } from '#ethereum/chain/block/window.ts'
 import type { MemberState } from './contract.ts'
-
-/**
- * A member is far behind if its lag exceeds both this many blocks and `TIME_TOLERATED_MS`. Masters apply the
- * same threshold to their nodes.
- */
-const BLOCKS_TOLERATED = 3
-const TIME_TOLERATED_MS = 2_000
-const BLOCK_TIME_MS_DEFAULT = 1_000
 
 export type ReplicaPhase = 'ready' | 'catchingUp' | 'draining' | 'unreachable'
 /** The state of a master's node as a gateway sees it. `unlinked` means that the gateway cannot reach the master. */
@@ -18,8 +11,7 @@ export type ClientPhase = 'connected' | 'maintenance' | 'silent' | 'unreachable'
 
 /** Returns true if a lag of `blocks` exceeds the tolerance. An unknown lag does not. */
 export function isFarBehind(blocks: number | null, blockTimeMs: number | null): boolean {
-  const tolerated = Math.max(BLOCKS_TOLERATED, TIME_TOLERATED_MS / (blockTimeMs ?? BLOCK_TIME_MS_DEFAULT))
-  return blocks !== null && blocks > tolerated
+  return blocks !== null && blocks > windowBlocks(TOLERATED_LAG, blockTimeMs ?? undefined)
 }
 
 /** Returns the state of a replica that a gateway reaches, given its lag in blocks. */

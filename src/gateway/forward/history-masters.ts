@@ -6,7 +6,7 @@
  */
 import { sameBlock } from '#ethereum/chain/block/block-ref.ts'
 import type { Link } from '#cluster/link/client.ts'
-import { oldestAt, type Read, SKEW_BLOCKS } from '#cluster/link/client-data.ts'
+import { oldestAt, type Read, skewBlocks } from '#cluster/link/client-data.ts'
 import { nearestFirst } from '#cluster/net/distance.ts'
 import { needOf } from '#ethereum/rpc/methods/need.ts'
 import { feedOf } from '#gateway/routing/links.ts'
@@ -42,9 +42,10 @@ export function orderForHistory(masters: readonly Link[], read: History): readon
   const best = Math.min(...masters.map((link) => oldestAt(clientOf(link), read)))
 
   // Give the rank 0 to the nodes that have the read's first block or, if none has, about as much as the best
-  // node. Rank the others by their oldest block. `SKEW_BLOCKS` is the tolerance: two nodes may be that far
+  // node. Rank the others by their oldest block. `skew` is the tolerance: two nodes may be that far
   // apart although they follow the same chain and keep equally long histories.
-  const sufficient = best <= from ? from : best + SKEW_BLOCKS
+  const skew = Math.max(...masters.map((link) => skewBlocks(clientOf(link))))
+  const sufficient = best <= from ? from : best + skew
   const historyRank = (link: Link): number => {
     const oldest = oldestAt(clientOf(link), read)
     return oldest <= sufficient ? 0 : Math.min(oldest, Number.MAX_SAFE_INTEGER)
@@ -52,7 +53,7 @@ export function orderForHistory(masters: readonly Link[], read: History): readon
 
   // Rank a node lower if it lags the served head, or may disagree about the finalized block.
   const chainRank = (link: Link): number => {
-    const isBehind = (clientOf(link)?.number ?? 0) + SKEW_BLOCKS < read.head.head.number
+    const isBehind = (clientOf(link)?.number ?? 0) + skew < read.head.head.number
     return isBehind || finalizedFor(link, read) === 0 ? 1 : 0
   }
 
@@ -70,7 +71,7 @@ export function hasPrunedAsMuch(other: Link, pruned: Link, read: History): boole
   const from = read.range?.from ?? 0
   const oldest = oldestAt(clientOf(pruned), read)
   const others = oldestAt(clientOf(other), read)
-  return oldest > from && others > from && others + SKEW_BLOCKS >= oldest
+  return oldest > from && others > from && others + skewBlocks(clientOf(other)) >= oldest
 }
 
 /**

@@ -19,6 +19,7 @@
  * is the same at every gateway, and in each of its workers. A node that fails or lags loses its
  * callers until it has kept up for a while, so that they do not switch back and forth with every block.
  */
+import { blocksLasting } from '#ethereum/chain/block/window.ts'
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
@@ -30,7 +31,7 @@ import type { Clock } from '#base/io/clock.ts'
 import type { CallerKey } from '#base/lib/fairness/caller-key.ts'
 import { Listeners } from '#base/lib/listeners.ts'
 import type { Link, Status } from '#cluster/link/client.ts'
-import { hasHead, SKEW_BLOCKS } from '#cluster/link/client-data.ts'
+import { hasHead, SKEW } from '#cluster/link/client-data.ts'
 import type { ClientStatus, MasterStatus } from '#cluster/link/codec/master-status.ts'
 import { nearestFirst } from '#cluster/net/distance.ts'
 import { rankFor } from './rendezvous.ts'
@@ -151,7 +152,10 @@ export class MasterSelector {
   /** Records a new served head, and updates the nodes' states for it. */
   onHead({ head, finalized }: HeadContext): void {
     if (head.hash !== this.#served?.hash)
-      this.#recent = [...this.#recent.slice(-SKEW_BLOCKS), { block: head, atMs: this.#deps.clock.nowMs() }]
+      this.#recent = [
+        ...this.#recent.slice(-blocksLasting(SKEW.minMs)),
+        { block: head, atMs: this.#deps.clock.nowMs() },
+      ]
     this.#served = head
     this.#finalized = finalized.number
     this.refresh()

@@ -21,7 +21,7 @@ import type { CallLimits, Reply } from '#gateway/routing/route-loop.ts'
 import type { Source } from '#gateway/routing/plan.ts'
 import { type ForwardRequest, type ForwardResponse, TOO_LARGE, toForwardResponse } from './master-request.ts'
 import type { Endpoint } from './endpoint.ts'
-import { SKEW_BLOCKS } from '#cluster/link/client-data.ts'
+import { SKEW } from '#cluster/link/client-data.ts'
 import {
   type Bound,
   boundOf,
@@ -347,7 +347,7 @@ export class Upstream {
     const sinceMs = this.#lag?.sinceMs ?? clock.nowMs()
     this.#lag = { number, sinceMs }
     const staysBehind = order !== 'last' && clock.nowMs() >= sinceMs + WAIT_MS
-    if (staysBehind || (await this.#lagBehind(number, limits)) > SKEW_BLOCKS) return 'lacks the served head'
+    if (staysBehind || (await this.#lagBehind(number, limits)) > SKEW.blocks) return 'lacks the served head'
     return 'is about to have the served head'
   }
 

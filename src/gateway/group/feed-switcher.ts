@@ -8,6 +8,7 @@
  * bound for the served head. A feed is *servable* for a gateway if its replicas there have all the data that
  * this gateway serves.
  */
+import { blocksLasting } from '#ethereum/chain/block/window.ts'
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { SWITCHED, type SwitchOrder } from './store.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -28,7 +29,7 @@ import { isNodeHead } from '#ethereum/chain/block/decided-head.ts'
  * The served head pauses for a target feed that is at most this many blocks behind it. Without the pause, a
  * feed that is always slightly late would never catch up.
  */
-const NEAR_BLOCKS = 4
+const NEAR_BLOCKS = blocksLasting(2_000)
 /** The head pauses for one lease duration, at most once in this many lease durations. */
 const PAUSE_EVERY_LEASES = 10
 

@@ -6,6 +6,7 @@
  * number of switches so far. A *head move* lists the blocks that one new head removes and adds. The *parts*
  * of the chain that a replica may store are the state, and the transactions with their receipts and logs.
  */
+import { blocksLasting } from '#ethereum/chain/block/window.ts'
 import type { HeadMove } from '#ethereum/chain/block/head-move.ts'
 import { covers, type NeededPart, unionOf } from '#ethereum/chain/part.ts'
 import type { Random } from '#base/io/random.ts'
@@ -25,7 +26,7 @@ import type { HeadDeps } from '#gateway/head/chosen-head.ts'
 import { FollowNode, type ReplicasView } from '#gateway/head/machine/follow-node.ts'
 
 /** Recent head moves kept per feed, so that subscribers can be notified after a switch to that feed. */
-const STANDBY_HEADS_MAX = 256
+const STANDBY_HEADS_MAX = blocksLasting(5 * 60_000)
 
 /** Parses a name of the form `CLUSTER/GENERATION` or `CLUSTER/GENERATION@ID`. */
 export function parseFeedName(feed: string): { readonly cluster: string; readonly generation: number } {

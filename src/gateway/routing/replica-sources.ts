@@ -5,6 +5,7 @@
  * Each source is a *stream*: the connection to one RPC thread of a replica. A *part* of the chain is what a
  * replica must store for a request, such as the state, or the index of transactions, receipts and logs.
  */
+import { blocksLasting } from '#ethereum/chain/block/window.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import { covers, type NeededPart } from '#ethereum/chain/part.ts'
 import type { HeadView } from '#gateway/head/head.ts'
@@ -26,8 +27,8 @@ import type { CallLimits, Reply } from './route-loop.ts'
 import type { SilentLoad } from './silent-load.ts'
 import { headId } from '#ethereum/chain/block/decided-head.ts'
 
-/** A replica that lags by more blocks than this is not waited for. */
-const NEAR_BLOCKS = 2
+/** A replica that lags by more blocks than this is not waited for, even if it had the served head a moment ago. */
+const NEAR_BLOCKS = blocksLasting(1_000)
 
 export interface ReplicaDeps {
   readonly head: Pick<HeadView, 'outages'>

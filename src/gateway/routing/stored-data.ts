@@ -4,6 +4,7 @@
  * first sent to any replica, and only then to one that may have more, so the gateway never parses the many
  * calls that all of them can serve.
  */
+import { blocksLasting } from '#ethereum/chain/block/window.ts'
 import { covers, type NeededPart } from '#ethereum/chain/part.ts'
 import type { Link } from '#cluster/link/client.ts'
 import { lacksState } from '#cluster/link/partial-state.ts'
@@ -16,7 +17,7 @@ import { feedOf } from './links.ts'
  * How far the oldest blocks of replicas with the same history window may differ, because they prune at
  * different times.
  */
-const PRUNING_SKEW_BLOCKS = 8
+const PRUNING_SKEW_BLOCKS = blocksLasting(4_000)
 
 /**
  * A replica that could not serve a call, with its reason. If it prunes blocks, `prunedBelow` is its oldest

@@ -14,7 +14,7 @@
  * each such move.
  */
 import { type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
-import { BEHIND_BLOCKS_MAX } from '#master/status/health.ts'
+import { TOLERATED_LAG } from '#ethereum/chain/block/window.ts'
 
 /** How long a probe block must stay the head. A consensus client sets the head in every slot of 12 s. */
 export const PROBE_MS = 15_000
@@ -72,7 +72,7 @@ export class CatchUpPolicy {
   /**
    * Compares a reading with the previous one, and returns what to do now.
    *
-   * A catch-up begins once the node is more than `BEHIND_BLOCKS_MAX` blocks behind, and has been idle for
+   * A catch-up begins once the node is more than `TOLERATED_LAG.blocks` behind, and has been idle for
    * `#idleMs`. It goes on until the node has reached the cluster's head, with a pause of `PROBE_MS` after
    * each probe block. Any activity of another program ends it, and the wait begins again.
    */
@@ -80,7 +80,7 @@ export class CatchUpPolicy {
     this.#observe(node, nowMs)
 
     if (node.lag <= 0) this.#isCatchingUp = false
-    if (node.lag <= BEHIND_BLOCKS_MAX && !this.#isCatchingUp) return 'level'
+    if (node.lag <= TOLERATED_LAG.blocks && !this.#isCatchingUp) return 'level'
     if (node.isBusy) return 'busy'
 
     const waitedMs = nowMs - this.#sinceMs
@@ -130,7 +130,7 @@ export class CatchUpPolicy {
     // Back off if another program has moved the head back, until it has brought the node to the cluster's head.
     if (node.head.number < last.head.number) {
       this.#idleMs = Math.min(Math.max(2 * this.#idleMs, YIELD.minMs), YIELD.maxMs)
-    } else if (node.head.number > last.head.number && node.lag <= BEHIND_BLOCKS_MAX) {
+    } else if (node.head.number > last.head.number && node.lag <= TOLERATED_LAG.blocks) {
       this.#idleMs = IDLE_MS
     }
 

@@ -8,6 +8,7 @@
  * has pruned. A result that comes from receipts, and any empty result, is therefore cached only if the node's
  * profile says that it has the data.
  */
+import { blocksLasting } from '#ethereum/chain/block/window.ts'
 import { classifyError } from '#ethereum/rpc/dialect/client-errors.ts'
 import type { Need } from '#ethereum/rpc/methods/need.ts'
 import { hasFailedItem, isImpermanent } from '#ethereum/rpc/methods/cache-rules.ts'
@@ -28,7 +29,7 @@ const EMPTY = /^0x0*$/
  * A margin on the node's head, because the node may prune for a new head before the master has seen that
  * head.
  */
-const HEAD_LEAD_BLOCKS = 2
+const HEAD_LEAD_BLOCKS = blocksLasting(2_000)
 
 /**
  * Returns true for the result of a lookup that has found nothing: null, or `0x` from a method that returns

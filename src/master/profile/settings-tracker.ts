@@ -11,6 +11,7 @@
  * read from the first rejection that states it, and matters only for a node that suggests less than it
  * accepts.
  */
+import { blocksLasting } from '#ethereum/chain/block/window.ts'
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { ClientSettings } from '#ethereum/chain/client-settings.ts'
 import { GETH_DIALECT, type ObservedTraits, withAbsentTraits, withTraits } from '#ethereum/chain/dialect.ts'
@@ -36,7 +37,7 @@ const SAMPLING = { minMs: 2_000, maxMs: 60_000 }
 /**
  * How many suggested fees are kept. A fee is published with its head, which may happen several heads later.
  */
-const TIPS_MAX = 16
+const TIPS_MAX = blocksLasting(60_000)
 /**
  * Matches the messages with which geth and reth reject a transaction whose priority fee is below their
  * minimum, and captures that minimum.

@@ -108,7 +108,7 @@ export class Publisher {
 
     if (role === 'head') this.#queue.addHead(frame.block)
     work.notify()
-    await this.#capacity.until(() => !this.#queue.isFull())
+    await this.#capacity.until(() => !this.#queue.isFull(this.#deps.blockTimeMs?.()))
   }
 
   /**
@@ -118,7 +118,7 @@ export class Publisher {
   async head(head: BlockRef): Promise<void> {
     this.#queue.addHead(head)
     this.#deps.work.notify()
-    await this.#capacity.until(() => !this.#queue.isFull())
+    await this.#capacity.until(() => !this.#queue.isFull(this.#deps.blockTimeMs?.()))
   }
 
   /** Sets the node's safe and finalized blocks. A change is published together with the last head. */

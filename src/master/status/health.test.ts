@@ -10,7 +10,7 @@ import { createMasterConditions, createMasterMetrics } from '#master/metrics.ts'
 import { HealthChecks, type HealthParts } from './health.ts'
 
 /** Creates a serving master whose node and feed the test controls. */
-function master() {
+function master(blockTimeMs?: number) {
   const clock = createVirtualClock()
   const stop = new AbortController()
   const lines: string[] = []
@@ -36,6 +36,7 @@ function master() {
     conditions,
     reported,
     clusterHead: () => seen.cluster,
+    blockTime: { ms: () => blockTimeMs },
     nodeHead: { latest: {}, number: () => seen.client },
   } as unknown as HealthParts & MaintenanceParts
   const health = new HealthChecks(parts)
@@ -82,6 +83,17 @@ test('HealthChecks reports a rewound node as behind after its master has stopped
   await pass(20_000)
   reported.setPhase('syncing')
   await pass(2_000)
+  assert.deepEqual(conditions.all(), ['master/client-behind'])
+  end()
+})
+
+test('HealthChecks tolerates two seconds of lag on a fast chain', async () => {
+  const { conditions, seen, pass, end } = master(200)
+  seen.client = 90
+  await pass(20_000)
+  assert.deepEqual(conditions.all(), [])
+  seen.client = 89
+  await pass(20_000)
   assert.deepEqual(conditions.all(), ['master/client-behind'])
   end()
 })

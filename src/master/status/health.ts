@@ -3,6 +3,8 @@
  * the feed still delivers records, such as the master's own heartbeats. A node that lags only briefly is
  * not reported.
  */
+import { TOLERATED_LAG, windowBlocks } from '#ethereum/chain/block/window.ts'
+import type { BlockTime } from '#master/block-time.ts'
 import { notReadyReason } from '#base/telemetry/condition-table.ts'
 import { waitForTick } from '#base/io/ticks.ts'
 import type { FollowerDeps, FollowerOptions } from '#master/deps.ts'
@@ -13,11 +15,6 @@ import type { ProfileTracker } from '#master/profile/tracker.ts'
 import type { NodeHead } from './node-head.ts'
 import type { ReportedState } from './reported-state.ts'
 
-/**
- * A node counts as behind if it lags the cluster's head by more blocks than this. On a fast chain, the
- * master's own reading of the node's head can be that many blocks old.
- */
-export const BEHIND_BLOCKS_MAX = 3
 const SILENT_MS_MAX = masterLimits.feedSilenceTimeoutMs.value
 const BEHIND_MS_MAX = masterLimits.clientLagTimeoutMs.value
 const STALL_MS = masterLimits.clientStallTimeoutMs.value
@@ -29,6 +26,7 @@ export interface HealthParts {
   readonly deps: Pick<FollowerDeps, 'client' | 'clock'>
   readonly nodeHead: Pick<NodeHead, 'latest' | 'number'>
   readonly conditions: MasterConditions
+  readonly blockTime: Pick<BlockTime, 'ms'>
   /** Returns the number of the cluster's head, or undefined while the master is not on the feed. */
   readonly clusterHead: () => number | undefined
 }
@@ -96,7 +94,7 @@ export class HealthChecks {
     // Do not count the time in which the node does not respond, because its head is unknown then.
     const isHeadKnown = client.connected() && (client.silentMs?.() ?? 0) <= STALL_MS
     const lag = this.#lag()
-    const isAtHead = lag <= BEHIND_BLOCKS_MAX
+    const isAtHead = lag <= windowBlocks(TOLERATED_LAG, this.#parts.blockTime.ms())
     if (isAtHead || !isHeadKnown) this.#inSyncAtMs = clock.nowMs()
 
     const isBehind = clock.nowMs() - this.#inSyncAtMs > BEHIND_MS_MAX

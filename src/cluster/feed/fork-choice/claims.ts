@@ -9,17 +9,18 @@
  * Claims never affect the head. A lost or forgotten claim costs only a grace period or a duplicate frame, so
  * a master does not save claims across a restart.
  */
+import { blocksLasting } from '#ethereum/chain/block/window.ts'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { isHealFrame } from '#ethereum/chain/block/frame.ts'
 import type { FeedRecord } from '#cluster/feed/records/records.ts'
 import type { FeedMachine } from './machine.ts'
-import { type Candidate, FRAMES_MAX, type Turn } from './publish-queue.ts'
+import { type Candidate, QUEUED_FRAMES, type Turn } from './publish-queue.ts'
 
 /**
  * Maximum number of remembered claims, which is enough for four masters that each have the maximum number of
  * frames waiting to be published. The oldest claim is forgotten first.
  */
-const CLAIMS_MAX = 4 * FRAMES_MAX
+const CLAIMS_MAX = 4 * blocksLasting(QUEUED_FRAMES.minMs)
 
 /** Tracks the first claim of each recent block, and derives from it this master's rank for that block. */
 export class Claims {

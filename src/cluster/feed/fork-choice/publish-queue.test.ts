@@ -46,6 +46,23 @@ test('PublishQueue catches up with the feed again after a suspension, at any ran
   }
 })
 
+test('PublishQueue holds two minutes of a fast chain, unless its frames are large', () => {
+  const capacity = (blockTimeMs: number | undefined, bytes: Uint8Array): number => {
+    const queue = new PublishQueue()
+    let frames = 0
+    for (; !queue.isFull(blockTimeMs); frames++) {
+      const block = { number: frames, hash: hashOf(String(frames)) }
+      queue.addFrame({ block, deltaHash: hashOf('d'), level: 'receipts', bytes }, 0)
+    }
+    return frames
+  }
+  assert.deepEqual(
+    [undefined, 12_000, 450, 200].map((ms) => capacity(ms, new Uint8Array(100))),
+    [64, 64, 267, 600],
+  )
+  assert.equal(capacity(200, new Uint8Array(8 << 20)), 32)
+})
+
 test('PublishQueue still publishes if every read of the feed takes seconds', () => {
   const publishing = new PublishQueue()
   publishing.addFrame(

@@ -13,16 +13,20 @@
  * children, and a head follows its frame. Time, rank and the set of complete frames are passed in as
  * arguments.
  */
+import { type BlockWindow, windowBlocks } from '#ethereum/chain/block/window.ts'
 import { type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
 import type { Level } from '#ethereum/chain/block/frame.ts'
 import { assert } from '#base/lib/assert.ts'
 import type { Hex } from '#base/lib/bytes.ts'
 import type { HeadEvent } from '#cluster/feed/records/records.ts'
 
-/** Maximum number of proven frames that are not on the feed yet. At the limit the master stops proving. */
-export const FRAMES_MAX = 64
-/** Maximum number of frames and head events together. */
-const ITEMS_MAX = 2 * FRAMES_MAX
+/**
+ * The most proven frames that are not on the feed yet. At the limit the master stops proving, while its node goes on
+ * pruning states, so this is how long the feed may be down at no cost.
+ */
+export const QUEUED_FRAMES: BlockWindow = { blocks: 64, minMs: 120_000 }
+/** The most bytes of those frames, plus one frame. */
+const QUEUED_BYTES_MAX = 256 * 1024 * 1024
 /** Maximum size of the frames in one append. A larger frame is still appended, on its own. */
 export const APPEND_BYTES_MAX = 8 * 1024 * 1024
 /**
@@ -278,9 +282,11 @@ export class PublishQueue<F extends ProvenFrame> {
   }
 
   /** True while the queue is full. The master then proves no more blocks. */
-  isFull(): boolean {
-    const frames = this.#items.filter(({ kind }) => kind === 'frame').length
-    return frames >= FRAMES_MAX || this.#items.length >= ITEMS_MAX
+  isFull(blockTimeMs: number | undefined): boolean {
+    const framesMax = windowBlocks(QUEUED_FRAMES, blockTimeMs)
+    const frames = this.#items.filter((item) => item.kind === 'frame')
+    const bytes = frames.reduce((sum, { frame }) => sum + frame.bytes.length, 0)
+    return frames.length >= framesMax || this.#items.length >= 2 * framesMax || bytes >= QUEUED_BYTES_MAX
   }
 
   /**

@@ -1,4 +1,5 @@
 /** Limits of JSON-RPC requests, enforced by gateways and replicas alike. */
+import { blocksLasting } from '#ethereum/chain/block/window.ts'
 import type { LimitTable } from '#base/lib/limit.ts'
 
 export const rpcLimits = {
@@ -69,7 +70,7 @@ export const rpcLimits = {
     over: 'rejected with -38026',
   },
   cachedTraceBlocksMax: {
-    value: 128,
+    value: blocksLasting(60_000),
     unit: 'blocks',
     what: 'age of a block whose trace a replica caches, so that a backfill does not evict the new ones',
     over: 'the block is traced for each request, and cached only for requests for its transactions',

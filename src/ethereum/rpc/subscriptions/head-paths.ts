@@ -7,16 +7,17 @@
  * one unless it is known not to have been. Nothing is known about blocks that arrived while no master was
  * listening, or whose moves this gateway has missed.
  */
+import { blocksLasting } from '#ethereum/chain/block/window.ts'
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { HeadChange, HeadMove } from '#ethereum/chain/block/head-move.ts'
-import { createLineage } from '#ethereum/rpc/subscriptions/machine/lineage.ts'
+import { createLineage, type UnknownParent } from '#ethereum/rpc/subscriptions/machine/lineage.ts'
 import type { ServedMove, ServedPosition } from '#ethereum/rpc/subscriptions/machine/served-move.ts'
 import type { BlockReader } from './read-block.ts'
 import { subscriptionLimits } from './limits.ts'
 
 const HEADER_READS_MAX = subscriptionLimits.headerReadsMax.value
 /** Recent blocks whose parent hashes are cached, to find the blocks between two heads. */
-const LINEAGE_BLOCKS_MAX = 8_192
+const LINEAGE_BLOCKS_MAX = blocksLasting(30 * 60_000)
 
 type ParentReader = Pick<BlockReader, 'parentOf'>
 
@@ -48,13 +49,21 @@ export function createHeadPaths(blocks: ParentReader): HeadPaths {
   }
 
   const find: HeadPaths['find'] = async (from, to, { parentOf } = blocks) => {
+    if (Math.abs(to.head.number - from.head.number) > LINEAGE_BLOCKS_MAX) return undefined
+
+    const lowerNumber = Math.min(from.head.number, to.head.number)
+    let next: UnknownParent | undefined
     for (let read = 0; read <= HEADER_READS_MAX; read++) {
-      const change = lineage.between(from.head, to.head)
+      const change = next ?? lineage.between(from.head, to.head)
       if (!('parentless' in change)) return moveOf(change, from, to)
 
       const parent = await parentOf(change.parentless)
       if (parent === undefined) return undefined
       lineage.addParent(change.parentless.hash, parent)
+
+      // Continue from the parent if it must be on the path, because a search from the heads for each header is quadratic.
+      const isOnPath = parent.number > lowerNumber && parent.number === change.parentless.number - 1
+      next = isOnPath && !lineage.hasParent(parent.hash) ? { parentless: parent } : undefined
     }
     return undefined
   }

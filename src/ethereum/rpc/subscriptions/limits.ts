@@ -1,5 +1,9 @@
 /** Limits of subscriptions and their notifications. */
+import { blocksLasting } from '#ethereum/chain/block/window.ts'
 import type { LimitTable } from '#base/lib/limit.ts'
+
+/** The blocks that a subscriber may miss, or that a head may skip. A replay holds one block at a time. */
+const MISSED_BLOCKS_MAX = blocksLasting(20 * 60_000)
 
 export const subscriptionLimits = {
   replayTimeMaxMs: {
@@ -21,7 +25,7 @@ export const subscriptionLimits = {
     over: 'its WebSocket is closed with code 1013, because it would miss events',
   },
   headerReadsMax: {
-    value: 1_024,
+    value: MISSED_BLOCKS_MAX,
     unit: 'blocks',
     what: 'blocks that the served head skips at once, unless replicas have reported them',
     over: 'WebSockets with subscriptions are closed with code 1013',
@@ -39,7 +43,7 @@ export const subscriptionLimits = {
     over: 'its subscriptions to them pause, and continue without a gap once it has read these',
   },
   replayBlocksMax: {
-    value: 1_024,
+    value: MISSED_BLOCKS_MAX,
     unit: 'blocks',
     what: "blocks between a subscription's cursor and the served head, except for state changes",
     over: 'rejected with -32000; fetch the logs by range instead',

@@ -4,6 +4,7 @@
  *
  * Invariant: an entry has all matches of its block.
  */
+import { blocksLasting } from '#ethereum/chain/block/window.ts'
 import { toHex } from '#base/lib/bytes.ts'
 import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
 import type { LogFilter } from '#ethereum/rpc/decode/filter.ts'
@@ -12,7 +13,7 @@ import type { LogFilter } from '#ethereum/rpc/decode/filter.ts'
  * A range that starts more blocks than this below the head reads history instead of polling, and is not
  * cached.
  */
-const DEPTH_MAX = 32
+const DEPTH_MAX = blocksLasting(30_000)
 /** A filter with more addresses and topics than this is not cached, because other callers are unlikely to repeat it. */
 const TERMS_MAX = 8
 /** A block is cached only if it has at least this many matching logs. */

@@ -9,6 +9,7 @@
  *
  * A key contains the block's hash, so a reorg invalidates nothing.
  */
+import { blocksLasting } from '#ethereum/chain/block/window.ts'
 import { LRUCache } from 'lru-cache'
 import type { Clock } from '#base/io/clock.ts'
 import type { Meter } from '#base/io/meter.ts'
@@ -19,7 +20,7 @@ import { resultParts } from '#ethereum/rpc/server/errors.ts'
 import type { ResponseItem } from '#ethereum/rpc/server/response.ts'
 
 /** The number of blocks for which the cache remembers an earlier request or a failure. */
-const MARKS_MAX = 256
+const MARKS_MAX = blocksLasting(2 * 60_000)
 /** A caller that has requested this many transactions from the start of a block will probably request all. */
 const LEADING_TRANSACTIONS = 3
 /** Tracing this share of a block's transactions one by one costs about as much as tracing the block. */

@@ -2,6 +2,7 @@
  * With traffic over a fixed set of keys, snapshots and feed retention, no directory of a cluster keeps growing, and
  * reads across the moving start of the block history window equal geth's.
  */
+import { subscriptionLimits } from '#ethereum/rpc/subscriptions/limits.ts'
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { readdirSync, readFileSync, statSync } from 'node:fs'
@@ -34,7 +35,7 @@ const WINDOW = sized(128, 640)
 /** A window of these outweighs the space that a store reserves. */
 const DATA_BYTES = sized(16_000, 4_000)
 const GROWTH_MAX = 1.2
-const RESUME_BLOCKS_MAX = 1_024
+const RESUME_BLOCKS_MAX = subscriptionLimits.replayBlocksMax.value
 const WAIT_MS = 120_000
 const LOGGER: Hex = `0x${'11'.repeat(20)}`
 const ANCESTOR: Hex = `0x${'22'.repeat(20)}`

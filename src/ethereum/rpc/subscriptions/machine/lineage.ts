@@ -18,6 +18,7 @@ export interface Lineage {
   addMove(move: HeadMove): void
   /** Records a parent that `between` reported as unknown. */
   addParent(block: BlockHash, parent: BlockRef): void
+  hasParent(block: BlockHash): boolean
   between(from: BlockRef, to: BlockRef): HeadChange | UnknownParent
   /** Returns the feed position that last made this block the head, or undefined if no recorded move did. */
   headAt(block: BlockHash): number | undefined
@@ -60,6 +61,7 @@ export function createLineage(blocksMax: number): Lineage {
       for (const { hash } of isDirect ? [head] : [...below, head])
         headAt.set(hash, Math.max(position, headAt.peek(hash) ?? 0))
     },
+    hasParent: (block) => parents.has(block),
     headAt: (block) => headAt.peek(block),
     wasPassedOver: (block) => passedOver.has(block),
     between(from, to) {

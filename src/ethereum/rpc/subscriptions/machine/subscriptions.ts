@@ -11,6 +11,7 @@
  *
  * One step does at most a time slice of work for each kind. If more remains, the kind *pauses* until the driver continues it.
  */
+import { blocksLasting } from '#ethereum/chain/block/window.ts'
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { BlockData } from './block-data.ts'
 import { type BlockEvent, EventQueue, type BlockPart, type Delivery, type Matcher } from './event-queue.ts'
@@ -26,7 +27,7 @@ const CACHE_CHARACTERS_MAX = 16 * 1024 * 1024
  */
 export const CACHE_ENTRIES_MAX = 512
 /** Maximum number of events of one kind that may wait for their blocks. */
-export const QUEUED_BLOCKS_MAX = 4_096
+export const QUEUED_BLOCKS_MAX = blocksLasting(30 * 60_000)
 
 export type SubscriptionFilter =
   /** The header of each new head. */

@@ -24,6 +24,7 @@ export interface ReplayDeps {
   readonly scope: Scope
 }
 
+const BLOCKS_MAX = subscriptionLimits.replayBlocksMax.value
 /** Id of the only consumer of the replay's state machine. */
 const ID = ''
 
@@ -38,6 +39,7 @@ export async function replay(
   { read, paths, clock, scope }: ReplayDeps,
 ): Promise<boolean> {
   const { filter, cursor, until } = missed
+  if (until.head.number - cursor.from.head.number > BLOCKS_MAX) return false
 
   // Find the removed and added blocks of two changes of the head: the one during which the cursor's event was
   // sent, and the one from there to `until`.
@@ -46,7 +48,7 @@ export async function replay(
   if (first === undefined || second === undefined) return false
 
   const changed = [first, second].flatMap(({ change }) => [...change.removed, ...change.added])
-  if (changed.length > subscriptionLimits.replayBlocksMax.value) return false
+  if (changed.length > BLOCKS_MAX) return false
 
   const { promise, resolve } = Promise.withResolvers<boolean>()
   let areMovesQueued = false
