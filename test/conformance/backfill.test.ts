@@ -136,7 +136,7 @@ function attached() {
         clock,
       })
       const running = runBackfill(
-        { window: { kind: 'blocks', blocks: blocks - 1 }, loadPercent },
+        { window: () => ({ kind: 'blocks', blocks: blocks - 1 }), loadPercent },
         {
           store,
           commit: (change) => store.commit(change) > 0,

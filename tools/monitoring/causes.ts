@@ -86,6 +86,7 @@ export const CONDITION_ALERTS = {
     details: 'See [Parity traces](../develop/traces.md#parity-traces).',
   },
   'replica/trace-format-pinned': 'none',
+  'replica/history-fits-disk': 'none',
   'replica/short-history': {
     alert: 'DroverMisconfigured',
     details: 'See [State history](../operations/full-state.md#state-history).',

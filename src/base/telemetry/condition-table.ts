@@ -69,6 +69,13 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'info',
   },
+  'replica/history-fits-disk': {
+    message: 'the block history has stopped growing short of 30 days, at the size of the free disk space',
+    resolved: 'the disk no longer limits the block history',
+    remedy: 'to keep more, add space or set --block-history',
+    ready: 'ready',
+    level: 'info',
+  },
   'replica/short-history': {
     message: 'state history is shorter than configured: it has reached its size limit, or the disk is low',
     resolved: 'state history is no longer limited by its size',

@@ -16,7 +16,8 @@ export function checkBlockHistory(
   if (file?.machines.some(({ processes }) => processes.some(keepsAllBlocks))) return []
 
   const topic = 'retention'
-  const start = 'replicas prune the blocks outside --block-history (default: 30d), and the node'
+  const start =
+    'replicas prune the blocks outside --block-history (default: 30d, if the disk has room), and the node'
 
   if (prunes(blocks) || prunes(storedReceipts)) {
     const isUncertain = !prunes(blocks) && storedReceipts.kind === 'offered' && storedReceipts.isLowerBound

@@ -88,6 +88,7 @@ const IMPACT_OF = {
   'replica/catching-up': 'none',
   'replica/behind': 'none',
   'replica/trace-format-pinned': 'none',
+  'replica/history-fits-disk': 'none',
   'state-sync/no-source': 'none',
   'backfill/pruned': 'none',
   'gateway/head-behind': 'none',

@@ -81,8 +81,8 @@ export interface BackfillDeps {
 }
 
 interface BackfillSettings {
-  /** The block history window, which backfill fills. */
-  readonly window: Horizon
+  /** Returns the block history window, which backfill fills. */
+  readonly window: () => Horizon
   /** If true, backfill only closes the gap that a reset has left, down to the blocks that the reset retained. */
   readonly fillsOnlyGaps?: boolean
   /** The duty cycle, in percent. */
@@ -124,7 +124,7 @@ interface Refusal {
 class Backfill {
   readonly #deps: BackfillDeps
   readonly #signal: AbortSignal
-  readonly #window: Horizon
+  readonly #window: () => Horizon
   readonly #fillsOnlyGaps: boolean
   readonly #loadPercent: number
 
@@ -157,7 +157,7 @@ class Backfill {
   readonly #oldestWanted = (storeView: StoreView): number =>
     Math.max(
       this.#oldestMin,
-      oldestWanted(this.#window, storeView, this.#deps.store),
+      oldestWanted(this.#window(), storeView, this.#deps.store),
       this.#fillsOnlyGaps ? (storeView.retainedTo() ?? storeView.chainFrom) : 0,
     )
 

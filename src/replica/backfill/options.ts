@@ -15,7 +15,7 @@ export const backfillOptions = {
     max: 1_000_000_000,
     value: 'limit',
     group: 'Storage',
-    help: 'Blocks, receipts and logs to keep and to backfill, in the form of --state-history and at least as far back (default: what the store was last given; for a new store 30d without backfill, or all with --serve index)',
+    help: 'Blocks, receipts and logs to keep and to backfill, in the form of --state-history and at least as far back (default: what the store was last given; for a new store 30d without backfill, as far as the disk has room, or all with --serve index)',
   },
 } as const satisfies OptionTable
 
@@ -39,4 +39,13 @@ export function wantsBackfill({ history, serve }: Settings): boolean {
 export function defaultBlockWindow(serve: string, store: Pick<Store, 'predatesRetention'>): Horizon {
   const keepsAll = serve === 'index' || store.predatesRetention()
   return keepsAll ? { kind: 'all' } : DEFAULT_WINDOW
+}
+
+/**
+ * Returns the size at which the default block history of new stores stops growing (disk-share.ts).
+ *
+ * @param roomBytes the space on their volume that neither the floor nor anything else takes
+ */
+export function defaultBlockBytesMax(roomBytes: number, stores: number): number {
+  return Math.max(0, roomBytes) / (stores + 1)
 }

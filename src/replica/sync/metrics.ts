@@ -31,6 +31,7 @@ export const REPLICA_CONDITIONS = [
   'replica/no-masters',
   'replica/trace-format-mismatch',
   'replica/trace-format-pinned',
+  'replica/history-fits-disk',
   'replica/short-history',
   'state-sync/stalled',
   'state-sync/no-source',

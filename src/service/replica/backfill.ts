@@ -31,7 +31,7 @@ export function startBackfill(
     BackfillOptions &
     StateSyncOptions &
     FeedSettings &
-    GenesisSettings & { readonly window: Horizon },
+    GenesisSettings & { readonly window: () => Horizon },
   deps: Omit<BackfillDeps, 'masters' | 'workers' | 'hasFreeSpace'> & {
     readonly store: Store
     readonly found: (() => DiscoveredPeers) | undefined

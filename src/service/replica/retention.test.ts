@@ -15,14 +15,15 @@ import { openStore } from '#store/open-store.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import { recallRetention, settleRetention } from './retention.ts'
+import { recallRetention, type Retention, settleRetention, writeRetention } from './retention.ts'
 
-const DEFAULTS = {
+const OLDER_DEFAULTS = {
   stateHistory: parseHorizon('10000,32GB'),
   blockHistory: parseHorizon('30d'),
   backfills: false,
   trie: false,
 }
+const DEFAULTS = { ...OLDER_DEFAULTS, fitsDisk: true }
 
 /** A data directory whose store has `blocks` finalized blocks, or is still empty. */
 function directory(t: TestContext, { blocks, trie = false }: { blocks?: number; trie?: boolean } = {}) {
@@ -64,6 +65,17 @@ test('a new store gets the defaults', async (t) => {
   const { kept, warnings } = await directory(t).start()
   assert.deepEqual(kept, DEFAULTS)
   assert.deepEqual(warnings, [])
+})
+
+test('the disk limits neither the block history of an older store, nor one that was set', async (t) => {
+  const older = directory(t, { blocks: 300 })
+  await writeRetention({ dataPath: older.dataPath, serve: 'all' }, OLDER_DEFAULTS as Retention)
+  assert.deepEqual((await older.start()).kept, OLDER_DEFAULTS)
+
+  const { start } = directory(t)
+  await start()
+  await start('--block-history', '30d')
+  assert.deepEqual((await start()).kept, { ...OLDER_DEFAULTS, backfills: true })
 })
 
 test('an absent option keeps what the store was last given', async (t) => {
@@ -145,5 +157,8 @@ test('a store without a record logs a value only if that shortens its history', 
 test('a directory that is reused for another part of the chain starts from the defaults', async (t) => {
   const { start } = directory(t)
   await start('--trie')
-  assert.deepEqual((await start('--serve', 'index')).kept, { ...DEFAULTS, blockHistory: { kind: 'all' } })
+  assert.deepEqual((await start('--serve', 'index')).kept, {
+    ...OLDER_DEFAULTS,
+    blockHistory: { kind: 'all' },
+  })
 })

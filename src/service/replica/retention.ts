@@ -38,6 +38,8 @@ export interface Retention {
   readonly blockHistory: Horizon
   /** True if `blockHistory` was set, and is therefore also backfilled. */
   readonly backfills: boolean
+  /** Set if `blockHistory` is a default that yields to the disk (disk-share.ts). The records of older stores lack it. */
+  readonly fitsDisk?: true
   readonly trie: boolean
 }
 
@@ -91,6 +93,7 @@ export async function settleRetention(
 ): Promise<Retention> {
   const recorded = readRetention(directory, log)
   const retention = { ...(recorded ?? inferRetention(directory, store)), ...given }
+  if (given.blockHistory !== undefined) delete retention.fitsDisk
 
   for (const [history, option] of HISTORY_OPTIONS) {
     const from = recorded?.[history]
@@ -130,10 +133,12 @@ function kindOf({ serve, isOnDemand }: Directory): string {
 function inferRetention({ serve }: Directory, store: Store): Retention {
   const orAll = (history: History, window: Horizon): Horizon =>
     wouldShorten(store, history, window) ? ALL : window
+  const blockHistory = orAll('blockHistory', defaultBlockWindow(serve, store))
 
   return {
     stateHistory: orAll('stateHistory', parseHorizon(replicaOptions.horizon.default) as Horizon),
-    blockHistory: orAll('blockHistory', defaultBlockWindow(serve, store)),
+    blockHistory,
+    ...(blockHistory.kind !== 'all' && { fitsDisk: true }),
     backfills: false,
     trie: store.trieStatus().kind !== 'none',
   }

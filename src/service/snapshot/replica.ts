@@ -64,7 +64,7 @@ interface SyncDeps extends Deps, Pick<RebaseDeps, 'commit' | 'held'> {
  * opens the store to readers. Undefined if the replica uses no snapshots.
  */
 export function startSnapshotSync(
-  options: Settings & { readonly window: Horizon },
+  options: Settings & { readonly window: () => Horizon },
   deps: SyncDeps,
   scope: Scope,
 ): ((feed: RecordLog) => Promise<void>) | undefined {
@@ -81,7 +81,7 @@ export function startSnapshotSync(
     if (!store.hasPartialState()) return
 
     const repository = await openReplicaRepository({ ...options, pausesMax: BUSY_RETRIES_MAX }, deps, signal)
-    const oldest = () => withView(store, (view) => oldestWanted(options.window, view, store))
+    const oldest = () => withView(store, (view) => oldestWanted(options.window(), view, store))
     await runRebaseLoop(
       {
         store,

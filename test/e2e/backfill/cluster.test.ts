@@ -126,7 +126,7 @@ function createCluster(seed: number) {
         const { config } = builder.genesis
         const prepare = createRangePreparer({ clientOf: () => callNode, config, compress: stored, clock })
         void runBackfill(
-          { window: { kind: 'blocks', blocks: blocks - 1 }, loadPercent: 10 },
+          { window: () => ({ kind: 'blocks', blocks: blocks - 1 }), loadPercent: 10 },
           {
             store,
             commit: (change) => store.commit(change) > 0,

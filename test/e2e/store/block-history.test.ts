@@ -20,7 +20,9 @@ import { findDumpBlock } from '#replica/state-sync/import/dump-block.ts'
 import { defaultBlockWindow, wantsBackfill } from '#replica/backfill/options.ts'
 import { oldestWanted } from '#replica/sync/follow/block-history.ts'
 import { Compactor } from '#replica/sync/follow/compaction.ts'
-import { createApplierMetrics } from '#replica/sync/metrics.ts'
+import { fitToDisk } from '#replica/sync/follow/disk-share.ts'
+import { createApplierMetrics, REPLICA_CONDITIONS } from '#replica/sync/metrics.ts'
+import { createConditions } from '#base/telemetry/conditions.ts'
 import { quantityText as hex } from '#ethereum/rpc/encode/encode.ts'
 import { METHODS } from '#ethereum/rpc/methods/method-table.ts'
 import { textOf } from '#ethereum/rpc/server/response.ts'
@@ -101,6 +103,30 @@ test('the default window is 30 days without backfill, except in an index replica
     assert.deepEqual(history ?? byDefault, horizon(window))
     assert.equal(wantsBackfill({ history, serve }), backfills)
   }
+})
+
+test('a default window stops growing at the free space of its disk, and reports that', () => {
+  const { store, oldest, follow } = replica()
+  follow(1_000, 'all')
+
+  // Scale the sizes, because a history that is as small as this one may always grow.
+  const SCALE = 1e6
+  const spareBytes = 0.5 * SCALE * store.blockBytes()
+  const blockBytes = (): number => SCALE * store.blockBytes()
+  const blockWindow = fitToDisk(horizon('30d'), { blockBytes, spareBytes: () => spareBytes })
+  const stoppedAt = blockWindow()
+  follow(1_500, 'all')
+
+  const metrics = createApplierMetrics(createMeterRegistry())
+  const conditions = createConditions(REPLICA_CONDITIONS, { log: silent, gauge: metrics.condition })
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
+  const deps = { store: { ...store, blockBytes }, clock, blockWindow, metrics, conditions, sharedStatus }
+  const compactor = new Compactor(horizon('128'), deps)
+  while (compactor.step(store.commit));
+
+  assert.deepEqual(blockWindow(), stoppedAt)
+  assert.ok(oldest() > 400 && oldest() < 600, `the oldest block is ${oldest()}`)
+  assert.deepEqual(conditions.all(), ['replica/history-fits-disk'])
 })
 
 test('a store is pruned to its window, but not within the state history or above the finalized block', () => {

@@ -16,8 +16,10 @@ import type { Horizon } from '#base/lib/options.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { withView, type Store, type StoreWriter } from '#store/store.ts'
 import { MERGE_POLICY } from '#store/diff-layers/limits.ts'
+import type { FittedWindow } from './disk-share.ts'
 import { HistoryLimit, type HistoryLimitDeps } from './history-limit.ts'
 import { blocksToPrune, PRUNED_BLOCK_ROWS_MAX } from './block-history.ts'
+import { sizeLimitOf } from './state-history.ts'
 
 /**
  * Log index entries regrouped per transaction. Each entry moves twice, from a list of 1 block to one of 16
@@ -50,7 +52,7 @@ export interface CompactorDeps extends HistoryLimitDeps {
   readonly clock: Clock
   readonly sharedStatus: SharedStatus
   /** Returns the block history window, or undefined while no block may be pruned. */
-  readonly blockWindow?: (() => Horizon | undefined) | undefined
+  readonly blockWindow?: (() => FittedWindow | undefined) | undefined
   /** The size at which the state of an on-demand replica is dropped. */
   readonly stateBytesMax?: number | undefined
 }
@@ -59,6 +61,7 @@ export interface CompactorDeps extends HistoryLimitDeps {
 export class Compactor {
   readonly #historyLimit: HistoryLimit
   readonly #blockWindow: CompactorDeps['blockWindow']
+  readonly #conditions: CompactorDeps['conditions']
   readonly #stateBytesMax: number | undefined
   readonly #store: Store
   readonly #clock: Clock
@@ -85,6 +88,7 @@ export class Compactor {
   constructor(horizon: Horizon, deps: CompactorDeps) {
     this.#historyLimit = new HistoryLimit(horizon, deps)
     this.#blockWindow = deps.blockWindow
+    this.#conditions = deps.conditions
     this.#stateBytesMax = deps.stateBytesMax
     this.#store = deps.store
     this.#clock = deps.clock
@@ -155,7 +159,13 @@ export class Compactor {
     return withView(this.#store, (storeView) => {
       const { prunedTo, indexed, heads } = storeView
       const task = storeView.nextMaintenanceTask()
-      const blocksFrom = blocksToPrune(this.#blockWindow?.(), storeView, this.#store)
+      const window = this.#blockWindow?.()
+      const blocksFrom = blocksToPrune(window, storeView, this.#store)
+      if (window?.isLimitedByDisk !== undefined)
+        this.#conditions?.set('replica/history-fits-disk', window.isLimitedByDisk, {
+          oldest: storeView.chainFrom,
+          bytes: sizeLimitOf(window),
+        })
 
       // Finish the last pruning first, because the size of the history is meaningful only after its rows are
       // deleted. `prunedTo` is the block up to which that pruning goes.

@@ -1,4 +1,5 @@
 /** Entry file of a replica's applier thread. It applies the feed, and is the only writer of the store. */
+import { fitToDisk } from '#replica/sync/follow/disk-share.ts'
 import { join } from 'node:path'
 import { type MessagePort, workerData } from 'node:worker_threads'
 import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
@@ -125,7 +126,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
 
   // Decide what to keep. A store without a record may have more than the main thread has assumed.
   const retention = await settleRetention(options, { store: openStore(kv, { compress }), log })
-  const { stateHistory: horizon, blockHistory: window, trie } = retention
+  const { stateHistory: horizon, blockHistory, trie } = retention
 
   // Open the store on top of its base state.
   const peers = createThreadPeers(clock, scope)
@@ -153,6 +154,12 @@ await runThread('applier', async ({ scope, onCommand }) => {
     log.warn('dropping the state trie, because it is turned off')
     store.dropTrie()
   }
+
+  // The block history window. The default of a new store also has the size that the disk allows.
+  const spareBytes = (): number => freeDiskBytes(options.dataPath) - floorOf('backfill', options)
+  const window = retention.fitsDisk
+    ? fitToDisk(blockHistory, { blockBytes: store.blockBytes, spareBytes })
+    : () => blockHistory
 
   // The background tasks write through the applier, so their commits fail until it has started.
   const metrics = createApplierMetrics(meter)
@@ -211,7 +218,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
         // `drover snapshot create` places a *hold* on the store while it reads first the store's own state
         // rows, and then its blocks. During the second step, `held` returns `base`, and no blocks may be
         // pruned.
-        blockWindow: () => (held() === 'base' ? undefined : window),
+        blockWindow: () => (held() === 'base' ? undefined : window()),
         // An on-demand replica drops its stored state once that exceeds this size. Lower the limit by up to a
         // quarter at random, so that replicas which started together do not all drop their state at the same
         // block.

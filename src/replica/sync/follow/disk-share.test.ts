@@ -1,0 +1,61 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { defaultBlockBytesMax } from '#replica/backfill/options.ts'
+import { fitToDisk } from './disk-share.ts'
+import { sizeLimitOf } from './state-history.ts'
+
+const GB = 1e9
+const MONTH = { kind: 'time', seconds: 30 * 86_400 } as const
+
+/** A volume with stores whose files never shrink. */
+function volume(roomBytes: number, count: number) {
+  const disk = { spareBytes: roomBytes }
+  const stores = Array.from({ length: count }, () => {
+    const sizes = { bytes: 0, fileBytes: 0 }
+    const window = fitToDisk(MONTH, { blockBytes: () => sizes.bytes, spareBytes: () => disk.spareBytes })
+    return Object.assign(sizes, { window })
+  })
+
+  /** Gives each store this many gigabytes of new blocks, in steps, and prunes it after each. */
+  const follow = (gigabytes: number): void => {
+    for (let step = 0; step < 10 * gigabytes; step++)
+      for (const store of stores) {
+        store.bytes += GB / 10
+        disk.spareBytes -= Math.max(0, store.bytes - store.fileBytes)
+        store.fileBytes = Math.max(store.fileBytes, store.bytes)
+        store.bytes = Math.min(store.bytes, sizeLimitOf(store.window()) ?? Infinity)
+      }
+  }
+  const sizes = (): number[] => stores.map(({ bytes }) => Math.round(bytes / GB))
+  const areLimited = (): unknown[] => stores.map(({ window }) => window().isLimitedByDisk)
+  return { disk, follow, sizes, areLimited }
+}
+
+test('fitToDisk gives the stores of a volume equal shares, and leaves one more free', () => {
+  for (const count of [1, 2, 5]) {
+    const { disk, follow, sizes, areLimited } = volume(300 * GB, count)
+    follow(670)
+    const share = defaultBlockBytesMax(300 * GB, count) / GB
+    assert.deepEqual(sizes(), Array(count).fill(share))
+    assert.deepEqual(areLimited(), Array(count).fill(true))
+    assert.ok(disk.spareBytes > 0.97 * share * GB)
+  }
+})
+
+test('fitToDisk leaves a history alone that has room', () => {
+  const { follow, sizes, areLimited } = volume(100 * GB, 1)
+  follow(39)
+  assert.deepEqual([sizes(), areLimited()], [[39], [false]])
+})
+
+test('fitToDisk keeps the size of a history while others fill the disk, and lets it grow afterwards', () => {
+  const { disk, follow, sizes, areLimited } = volume(100 * GB, 1)
+  follow(30)
+  disk.spareBytes -= 75 * GB
+  follow(30)
+  assert.deepEqual([sizes(), areLimited()], [[30], [true]])
+
+  disk.spareBytes += 75 * GB
+  follow(10)
+  assert.deepEqual([sizes(), areLimited()], [[40], [false]])
+})

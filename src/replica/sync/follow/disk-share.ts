@@ -1,0 +1,36 @@
+/**
+ * Fits the default block history to the disk. The history stops growing once it is as large as the space that is still free
+ * above the floor, like a queue under the dynamic threshold of a switch's shared buffer (Choudhury and Hahne, 1998).
+ *
+ * N stores on a volume thus end with 1 / (N + 1) of its room each, without knowing of each other, and one such share stays free
+ * for the state, the feed and the node. A history never shrinks because others fill the disk, as that would free no space.
+ */
+import type { Horizon } from '#base/lib/options.ts'
+import { LOW_DISK_BYTES_MIN } from './history-limit.ts'
+
+/** A history that has stopped grows again once the free space is this many times its size. */
+const RESUME_FACTOR = 1.1
+
+/** The block history window at one moment. */
+export type FittedWindow = Horizon & { readonly isLimitedByDisk?: boolean }
+
+export interface DiskShareDeps {
+  readonly blockBytes: () => number
+  /** Returns the free space above `--min-free-disk`. */
+  readonly spareBytes: () => number
+}
+
+/** Returns a function that gives `window` with the size that the disk allows now. */
+export function fitToDisk(window: Horizon, { blockBytes, spareBytes }: DiskShareDeps): () => FittedWindow {
+  if (window.kind === 'all') return () => window
+
+  let stoppedAtBytes: number | undefined
+  return () => {
+    const allowed = Math.max(spareBytes(), LOW_DISK_BYTES_MIN)
+    const bytes = blockBytes()
+    if (stoppedAtBytes !== undefined && allowed > RESUME_FACTOR * stoppedAtBytes) stoppedAtBytes = undefined
+    if (bytes > allowed) stoppedAtBytes ??= bytes
+
+    return { ...window, bytes: stoppedAtBytes ?? allowed, isLimitedByDisk: stoppedAtBytes !== undefined }
+  }
+}
