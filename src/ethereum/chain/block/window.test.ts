@@ -7,5 +7,6 @@ test('windowBlocks keeps its minimum time on fast chains, and its count on the o
     windowBlocks({ blocks: 8, minMs: 5_000 }, blockTimeMs)
   assert.deepEqual([12_000, 2_000, 450, 200].map(at), [8, 8, 12, 25])
   assert.deepEqual([undefined, 0].map(at), [8, 8])
-  assert.equal(at(1), blocksLasting(5_000))
+  assert.equal(at(200), blocksLasting(5_000))
+  assert.equal(at(1), at(50))
 })

@@ -3,8 +3,10 @@
  * a window also has a minimum in time. tools/check/block-windows.test.ts lists every count of blocks, and why it needs none.
  */
 
-/** The block time of the fastest chains. No window grows beyond its size at this pace. */
-export const FASTEST_BLOCK_MS = 200
+/** The block time of the fastest public chains. */
+const FASTEST_BLOCK_MS = 200
+/** No window grows beyond its size at this pace, however fast blocks arrive. */
+const BLOCK_MS_MIN = 50
 
 export interface BlockWindow {
   /** The size on a slow chain, and while the block time is unknown. */
@@ -23,7 +25,7 @@ export const TOLERATED_LAG: BlockWindow = { blocks: 3, minMs: 2_000 }
  */
 export function windowBlocks({ blocks, minMs }: BlockWindow, blockTimeMs: number | undefined): number {
   if (!blockTimeMs) return blocks
-  return Math.max(blocks, Math.ceil(minMs / Math.max(blockTimeMs, FASTEST_BLOCK_MS)))
+  return Math.max(blocks, Math.ceil(minMs / Math.max(blockTimeMs, BLOCK_MS_MIN)))
 }
 
 /** Returns the number of blocks that lasts for `ms` on every chain, for a window whose length does no harm on a slow one. */
