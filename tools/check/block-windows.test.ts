@@ -14,7 +14,7 @@ import { blocksLasting } from '#ethereum/chain/block/window.ts'
 const LONG_ENOUGH = {
   1_800: `--state-history tree:REMEMBERED_BLOCKS_MAX feed-index:INDEXED_BLOCKS_MAX read-back:CHECKPOINT_BLOCKS_MAX
     chain-source:INITIAL_SYNC_BLOCKS_MIN`,
-  1_200: 'replayBlocksMax headerReadsMax',
+  1_200: 'replayBlocksMax headerReadsMax shared-logs:BLOCKS_MAX',
   600: `prefetchedWitnessesMax reorgDepthMax removedBlocksMax removed-blocks:REMOVED_BLOCKS_MAX follow-node:CHAIN_BLOCKS_MAX
     served-heads:KEPT_MAX`,
   180: `policy:SYNCING_BLOCKS node-head:AHEAD_BLOCKS_MAX older-frames:DISORDER_BLOCKS_MAX complete-frames:REMEMBERED_BLOCKS
@@ -57,11 +57,12 @@ const OTHERS = {
     chain-walker:REJECTED_BLOCKS_MAX rules-check:AWAITED_PROBES_MAX block-prover:SKIPPED_EXECUTIONS_MAX
     state-retention:GAP_REACH_BLOCKS witness-prefetcher:LAG_BLOCKS_MIN healer:STEP_BLOCKS_MAX feed-index:COMPACT_BATCH_BLOCKS
     catch-up-policy:SECOND_PROBE_BLOCKS recent-blocks:ANCESTOR_READS changes:BLOCKS_PER_BATCH restore:BLOCKS_AT_ONCE
-    guessed-keys:DEPTHS`,
+    guessed-keys:DEPTHS logs:RECENT_BLOCKS`,
   'it is the size of a sample or of a display': `chain-watch:RECENT_BLOCKS state-history:MEDIAN_BLOCKS
     state-history:SAMPLE_FRAMES probe:RECEIPT_SAMPLES probe:FOLLOWING_SAMPLES_MAX examples:CONTROL_BLOCKS take:HOT_BLOCKS
     example-calls:LOG_RANGE_BLOCKS prove-block:SEARCHED_BLOCKS_MAX generated-requests:DEPTHS run:USUAL_LAG_BLOCKS
-    faults:REORG_DEPTH recent-blocks:BLOCKS_KEPT status-timestamps:HEADS_KEPT block-timelines:TIMELINES_MAX`,
+    faults:REORG_DEPTH recent-blocks:BLOCKS_KEPT status-timestamps:HEADS_KEPT block-timelines:TIMELINES_MAX
+    chain-sample:RANGE_BLOCKS chain-sample:PROVABLE_BLOCKS chain-sample:BLOCKS_MAX`,
   'it only has the name': `meta:NO_DIFF_LAYERS log-postings:JOIN_DEPTH_RATIO transaction:SCAN_READ_AHEAD
     strict-json:DEPTH_MAX limits:PIPELINE_DEPTH mdbx:DEPTH_MAX call-results:LOG_DEPTH state-peers:BEHIND
     batch-execution:LOOK_AHEAD block-data:RECEIPT_DEPTH block-data:LOG_DEPTH fetch-opaque-block:DEPTH_MAX

@@ -2,6 +2,7 @@
  * An index in memory for the keys that the newest blocks changed. Many callers poll those blocks with filters of their own,
  * and each would otherwise compare all keys with its filter.
  */
+import { blocksLasting } from '#ethereum/chain/block/window.ts'
 import type { Steps } from '#base/lib/steps.ts'
 import { toHex } from '#base/lib/bytes.ts'
 import type { StateMatcher } from '#ethereum/rpc/subscriptions/state-changes/change.ts'
@@ -11,7 +12,7 @@ import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
 import { type Changed, type ChangedKey, selectKeys } from './block-delta.ts'
 
 /** Blocks further below the head are read as history, and are not indexed. */
-const DEPTH_MAX = 128
+const DEPTH_MAX = blocksLasting(60_000)
 /** A block with more keys is scanned for each caller, because its index would not fit into the cache. */
 const KEYS_MAX = 20_000
 /** The estimated memory of an indexed key. */
