@@ -440,7 +440,7 @@ export const METHODS = {
   },
   base_sendRawTransactionValidity: {
     ...submission('conditional'),
-    about: "transaction:bytes, options:object → hash: the same with Base's validity predicates",
+    about: "transaction:bytes, validity:object → hash: the same with Base's validity predicates",
   },
   eth_fillTransaction: {
     ...scan('call', 'all', 'readsPool'),
