@@ -17,6 +17,7 @@ mod instance;
 mod instructions;
 #[cfg(not(target_family = "wasm"))]
 pub mod native;
+mod native_contract;
 mod opcode_usage;
 mod operands;
 mod overrides;

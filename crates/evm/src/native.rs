@@ -39,6 +39,7 @@ enum Import {
     Precompile,
     Tick,
     Record,
+    NativeContract,
     RunPrecompile,
 }
 
@@ -218,6 +219,17 @@ pub(crate) mod imports {
             assert!(written <= capacity.min(RESULT_BYTES));
             out.copy_from_nonoverlapping(host.window().add(OUT), written);
             written
+        }
+    }
+
+    pub unsafe fn native_contract(address: *const u8, input: *const u8, length: usize, out: *mut u8, capacity: usize) -> i32 {
+        unsafe {
+            let host = prepare(Import::NativeContract, [length as u32], &[bytes(address, 20)]);
+            let status = host.number(bytes(input, length));
+            let written = status.max(0) as usize;
+            assert!(written <= capacity.min(RESULT_BYTES));
+            out.copy_from_nonoverlapping(host.window().add(OUT), written);
+            status
         }
     }
 

@@ -1,7 +1,9 @@
 //! The precompile provider: the fork's precompiles, adjusted by chain-specific rules and by state overrides that move a
 //! precompile or replace it with bytecode. It prefers the native implementations that the *host*, the TypeScript code that
 //! embeds this EVM, offers.
-use crate::{codec::PrecompileOverride, host, instance::instance, instructions::exhaust_fuel, rules::pip88_precompile_gas};
+use crate::{
+    codec::PrecompileOverride, host, instance::instance, instructions::exhaust_fuel, native_contract, rules::pip88_precompile_gas,
+};
 use revm::{
     context_interface::{
         Cfg, ContextTr, JournalTr, LocalContextTr,
@@ -130,7 +132,7 @@ impl<CTX: ContextTr> PrecompileProvider<CTX> for Precompiles {
         let resolved = self.resolve_address(inputs.bytecode_address);
         let Some(Resolved { precompile, spec, input_bytes_max, version }) = resolved.and_then(|address| self.find(address))
         else {
-            return Ok(None);
+            return if native_contract::is_plain_call(inputs) { native_contract::run(context, inputs) } else { Ok(None) };
         };
 
         let [.., high, low] = precompile.address().into_array();

@@ -47,9 +47,30 @@ impl StateCache {
 
     /// Makes `last_block` the last valid block of the open entries that have one of these fingerprints.
     pub fn expire(&mut self, fingerprints: &[i32], last_block: u32) {
-        let fingerprints = fingerprints.iter().copied().collect();
+        let fingerprints = Fingerprints::new(fingerprints);
         self.accounts.expire(&fingerprints, last_block);
         self.slots.expire(&fingerprints, last_block);
+    }
+}
+
+/// A set of fingerprints behind a Bloom filter with one hash, which rejects most others in a fraction of the time of a lookup.
+struct Fingerprints {
+    filter: Vec<u8>,
+    exact: HashSet<i32>,
+}
+
+impl Fingerprints {
+    fn new(fingerprints: &[i32]) -> Self {
+        let mut set = Self { filter: vec![0; 1 << 16], exact: fingerprints.iter().copied().collect() };
+        for fingerprint in fingerprints {
+            set.filter[*fingerprint as u16 as usize] = 1;
+        }
+        set
+    }
+
+    #[inline(always)]
+    fn contains(&self, fingerprint: &i32) -> bool {
+        self.filter[*fingerprint as u16 as usize] != 0 && self.exact.contains(fingerprint)
     }
 }
 
@@ -127,7 +148,7 @@ impl<T> Cache<T> {
         }
     }
 
-    fn expire(&mut self, fingerprints: &HashSet<i32>, last_block: u32) {
+    fn expire(&mut self, fingerprints: &Fingerprints, last_block: u32) {
         for (entry, fingerprint) in self.entries.iter_mut().zip(&self.fingerprints) {
             if fingerprints.contains(fingerprint) && entry.last_block == OPEN {
                 entry.last_block = last_block;

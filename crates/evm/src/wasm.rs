@@ -42,6 +42,9 @@ pub mod imports {
             out: *mut u8,
             capacity: usize,
         ) -> usize;
+        /// Computes the result of a call to a native contract, in the layout of native_contract.rs. Returns the bytes written, 0
+        /// if the host has no result, or <0 on failure.
+        pub fn native_contract(address: *const u8, input: *const u8, length: usize, out: *mut u8, capacity: usize) -> i32;
         /// Asks whether the execution may go on, after about every `FUEL_PER_POLL` gas (instructions.rs). Returns 0 to
         /// continue, 1 to abort and 2 to suspend.
         pub fn tick() -> i32;

@@ -91,6 +91,31 @@ export interface EvmEnvironment {
    * - `no_code`: it uses an account at which the chain may run native code.
    */
   readonly confirmedOpcodes?: Uint8Array
+  /** If absent, the bytecode of a native contract runs like any other. */
+  readonly nativeContracts?: NativeContracts | undefined
+}
+
+/**
+ * Computes the result of a CALL or STATICCALL without value to a *native contract*, an account whose bytecode is the
+ * marker 0xef (crates/evm/src/native_contract.rs). If it returns undefined, the marker runs, which is an undefined
+ * opcode. The arrays are valid only during the call.
+ */
+export type NativeContracts = (
+  address: Uint8Array,
+  input: Uint8Array,
+  load: LoadSlot,
+) => NativeResult | undefined
+
+/** Reads a slot of a native contract as it was before the run, and warms it. The marker cannot change any. */
+export type LoadSlot = (slot: Uint8Array) => Uint8Array
+
+/** The output and the loaded slots may have 1,000 bytes in all. */
+export interface NativeResult {
+  readonly output: Uint8Array
+  /** The gas of the call if all its slots are warm. */
+  readonly gas: number
+  /** The further gas for each slot that is not. */
+  readonly coldSlotGas: number
 }
 
 /** `RuleSet` of crates/evm/src/rules. Ethereum's number is 0. */

@@ -30,6 +30,7 @@ import type {
   EvmOutcome,
   EvmTransaction,
   HostState,
+  NativeContracts,
   SystemCall,
 } from './evm-values.ts'
 import { createHost } from './host-imports.ts'
@@ -98,6 +99,7 @@ export interface Evm {
 /** The state and callbacks that a resumable run uses. */
 interface RunHost {
   readonly state: HostState | undefined
+  readonly nativeContracts: NativeContracts | undefined
   readonly pace: Pace
   readonly isSliceOver: (() => boolean) | undefined
   readonly watcher?: RunWatcher | undefined
@@ -155,6 +157,7 @@ export function createEvm(): Evm {
   const evm: Evm = {
     bind(state, environment, pace = unpaced) {
       wasm.host.state = state
+      wasm.host.nativeContracts = environment.nativeContracts
       wasm.host.pace = pace
       wasm.setEnvironment(environment, writer)
     },
@@ -165,13 +168,13 @@ export function createEvm(): Evm {
       )
     },
     callInSteps(transaction, isSliceOver, watcher) {
-      const { state, pace } = wasm.host
+      const { state, nativeContracts, pace } = wasm.host
       const start = (instance: EvmInstance, id: number): number => {
         const input = encodeTransaction(writer, transaction)
         instance.input(input)
         return instance.exports.call(input.length, watcher ? eventMaskOf(watcher) : 0, 0, id)
       }
-      return wasm.inSteps({ state, pace, isSliceOver, watcher }, start)
+      return wasm.inSteps({ state, nativeContracts, pace, isSliceOver, watcher }, start)
     },
     begin() {
       expectDone(wasm.enter(({ exports }) => exports.block_begin()))
@@ -282,6 +285,7 @@ class GuardedInstance {
       for (;;) {
         // Bind this call's state before each step, because other runs may have taken place in between.
         host.state = run.state
+        host.nativeContracts = run.nativeContracts
         host.pace = run.pace
         host.watcher = run.watcher
         host.isSliceOver = run.isSliceOver

@@ -8,18 +8,22 @@ import { assert } from '#base/lib/assert.ts'
 import { toHex } from '#base/lib/bytes.ts'
 import { type Pace, unpaced } from '#base/lib/pace.ts'
 import { type EvmInstance, type WasmImports, nativeCode } from './module.ts'
-import type { HostState, MissingKey } from './evm-values.ts'
+import type { HostState, MissingKey, NativeContracts, NativeResult } from './evm-values.ts'
+import { FlatWriter } from './flat-bytes.ts'
 import { type RunWatcher, dispatchEvents } from './run-watcher.ts'
 
 const ACCOUNT_BYTES = 72
 const TICK = { continue: 0, abort: 1, suspend: 2 } as const
 /** The EVM stops at the first missing key, so this limit is only a safeguard. */
 const MISSING_KEYS_MAX = 16
+/** The initial size of the buffer for the result of a native contract. */
+const NATIVE_RESULT_BYTES = 128
 
 /** The state that the imports of one instance read, and the failures since the run began. */
 export interface Host {
   readonly imports: WasmImports
   state: HostState | undefined
+  nativeContracts: NativeContracts | undefined
   /**
    * A cancellation point, which throws if the run must end. Before a slow precompile, its argument is `long`.
    */
@@ -60,8 +64,10 @@ export function createHost(getInstance: () => EvmInstance): Host {
     return -1
   }
 
+  const writer = new FlatWriter(NATIVE_RESULT_BYTES)
   const host: Host = {
     state: undefined,
+    nativeContracts: undefined,
     pace: unpaced,
     isSliceOver: undefined,
     watcher: undefined,
@@ -117,6 +123,28 @@ export function createHost(getInstance: () => EvmInstance): Host {
         }
         return nativeCode()?.precompile(spec, address, gas, input, bytes(out, capacity)) ?? 0
       },
+      native_contract(addressAt, inputAt, length, out, capacity) {
+        if (host.nativeContracts === undefined) return 0
+        try {
+          const address = bytes(addressAt, 20)
+          const slots: Uint8Array[] = []
+          const result = host.nativeContracts(address, bytes(inputAt >>> 0, length), (slot) => {
+            const value = new Uint8Array(32)
+            if (state().slot(address, slot, value) < 0)
+              missed({ kind: 'slot', address: toHex(address), slot: toHex(slot) })
+            slots.push(slot)
+            return value
+          })
+          if (host.missing.length > 0) return -1
+          if (result === undefined) return 0
+
+          const encoded = encodeNativeResult(writer.restart(), result, slots)
+          bytes(out, capacity).set(encoded)
+          return encoded.length
+        } catch (by) {
+          return failed(by)
+        }
+      },
       cachedAt() {
         try {
           return host.state?.cachedAt?.()
@@ -148,6 +176,20 @@ export function createHost(getInstance: () => EvmInstance): Host {
     },
   }
   return host
+}
+
+/** Writes the layout that crates/evm/src/native_contract.rs reads. */
+function encodeNativeResult(
+  writer: FlatWriter,
+  { gas, coldSlotGas, output }: NativeResult,
+  slots: readonly Uint8Array[],
+): Uint8Array {
+  writer.u32(gas)
+  writer.u32(coldSlotGas)
+  writer.u8(slots.length)
+  for (const slot of slots) writer.bytes(slot, 32)
+  writer.bytes(output)
+  return writer.written()
 }
 
 /** A precompile's result begins with the gas that it used, in this many bytes. */

@@ -72,6 +72,8 @@ export interface WasmImports {
     out: number,
     capacity: number,
   ): number
+  /** Computes a call to a native contract. Returns the number of bytes written, 0 without a result, or -1 to end the run. */
+  native_contract(address: number, input: number, length: number, out: number, capacity: number): number
   /** Called periodically during a run. Returns 0 to continue it, 1 to abort it and 2 to suspend it. */
   tick(): number
   /** Receives a batch of trace events. Any result but 0 aborts the run. */
@@ -181,6 +183,7 @@ const unreachableImports: WasmImports = {
   code: () => -1,
   block_hash: () => -1,
   precompile: () => 0,
+  native_contract: () => -1,
   tick: () => 1,
   record: () => 1,
 }

@@ -197,6 +197,8 @@ export class NativeInstance implements EvmInstance {
         return imports.tick()
       case 6:
         return imports.record(LENT, n[1])
+      case 7:
+        return imports.native_contract(KEY, LENT, n[1], OUT, RESULT_BYTES)
       default:
         return this.#runPrecompile(this.#read(n[1]))
     }
