@@ -19,9 +19,11 @@ const GAS_CAP = 50_000_000n
 export function isProbeRequest(method: string, [call]: readonly unknown[]): boolean {
   if (method !== 'eth_call' && method !== 'eth_estimateGas') return false
 
-  const { programs, estimates } = blockProbe()
+  const { programs, short, estimates } = blockProbe()
   const text = JSON.stringify(call)
-  return [...programs, ...Object.values(estimates)].some((program) => JSON.stringify(program.call) === text)
+  return [...programs, ...short.programs, ...Object.values(estimates)].some(
+    (program) => JSON.stringify(program.call) === text,
+  )
 }
 
 /** Returns the result of a request of the probe at a block. */

@@ -76,6 +76,7 @@ export function startMembers(chain: Chain, clock: Clock) {
     isEnabled: true,
     mode: 'on' as PortableMode,
     isBusy: false,
+    blockTimeMs: 2_000,
     connectionId: 1,
     /** The address of a master that does not respond. */
     silent: '',
@@ -116,7 +117,7 @@ export function startMembers(chain: Chain, clock: Clock) {
   const startMaster = (index: number): PortableCalls => {
     const status = {
       get clientChain() {
-        return { blocks: chain.headers.slice(-RECENT_BLOCKS).reverse() }
+        return { blocks: chain.headers.slice(-RECENT_BLOCKS).reverse(), blockTimeMs: node.blockTimeMs }
       },
       get profile() {
         return node

@@ -25,10 +25,15 @@ import { type CallOptions, type Served, startMembers } from './members.ts'
 
 export type Call = Record<string, unknown>
 
-/** Slot 1 of each contract has the value 7. */
+/** Slot 1 of each contract has the value 7, unless it has `storage`. */
 export type Accounts = Record<
   Hex,
-  { readonly source?: string; readonly nonce?: number; readonly balance?: bigint }
+  {
+    readonly source?: string
+    readonly nonce?: number
+    readonly balance?: bigint
+    readonly storage?: Readonly<Record<string, string>>
+  }
 >
 
 export interface NodeOptions {
@@ -58,12 +63,13 @@ export async function startChain(
   { fork = 'osaka', gasCap = 50_000_000n, own = {} }: NodeOptions = {},
 ) {
   const world = createWorld({}, fork)
-  for (const [address, { source, nonce = 1, balance = 5n }] of Object.entries(accounts)) {
+  for (const [address, { source, nonce = 1, balance = 5n, storage }] of Object.entries(accounts)) {
     const code = fromHex(source === undefined ? '0x' : assemble(source))
     const codeHash = keccak256(code)
     world.view.accounts.set(address, { nonce: BigInt(nonce), balance, codeHash })
     world.view.codes.set(toHex(codeHash), code)
-    world.view.slots.set(address, new Map([[word(1), fromHex(word(7))]]))
+    const slots = Object.entries(storage ?? { [word(1)]: word(7) })
+    world.view.slots.set(address, new Map(slots.map(([slot, value]) => [slot, fromHex(value)])))
   }
 
   const runner = createCallRunner(createEvm())
@@ -101,10 +107,10 @@ export async function startChain(
   const head = (): Header => chain.headers.at(-1) as Header
 
   /** Adds a block that the masters do not notice yet. */
-  const addBlock = (): Header => {
+  const addBlock = (seconds = 2): Header => {
     const { hash: parentHash, number, timestamp } = head()
     world.view.hashes.set(number, parentHash)
-    const child = { parentHash, number: number + 1, timestamp: timestamp + 2, hash: word(number + 1) }
+    const child = { parentHash, number: number + 1, timestamp: timestamp + seconds, hash: word(number + 1) }
     chain.headers.push({ ...head(), ...child } as Header)
     return head()
   }
@@ -151,8 +157,10 @@ export async function startChain(
   }
 }
 
-const { programs, estimates } = blockProbe()
-const probeCalls = new Set([...programs, ...Object.values(estimates)].map(({ call }) => JSON.stringify(call)))
+const { programs, short, estimates } = blockProbe()
+const probeCalls = new Set(
+  [...programs, ...short.programs, ...Object.values(estimates)].map(({ call }) => JSON.stringify(call)),
+)
 
 function outcomeOf(outcome: CallOutcome): RpcOutcome {
   if (outcome.kind === 'returned') return { result: toHex(outcome.output) }

@@ -8,7 +8,7 @@ import { toHex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { complete } from '#base/lib/steps.ts'
 import { searchGas, TRANSACTION_GAS_MAX } from '#ethereum/evm/call/estimate-gas.ts'
-import { blockProbe, type Row, rowsOf } from './probe.ts'
+import { blockProbe, type ProbeCalls, type Row, rowsOf } from './probe.ts'
 import { type ProgramContext, runProgram } from './program.ts'
 
 /** The gas limit of the local run from which the node's gas cap is derived. */
@@ -38,10 +38,10 @@ export interface OutputComparison {
  *
  * @throws Fault evm/not-portable if the outputs do not have the form of the probe's
  */
-export function requireRows(outputs: ProbeOutputs['outputs']): Row[] {
+export function requireRows(outputs: ProbeOutputs['outputs'], { items }: ProbeCalls = blockProbe()): Row[] {
   const rows = rowsOf(outputs[0] ?? '')
   const hasWholeWords = outputs.every((output) => /^0x([\da-f]{64})+$/.test(output))
-  if (hasWholeWords && rows.length === blockProbe().items.length) return rows
+  if (hasWholeWords && rows.length === items.length) return rows
 
   throw new Fault(
     'evm/not-portable',
@@ -50,8 +50,11 @@ export function requireRows(outputs: ProbeOutputs['outputs']): Row[] {
 }
 
 /** Runs the probe's calls, and compares their outputs with the node's. */
-export function compareOutputs(outputs: ProbeOutputs['outputs'], context: ProbeContext): OutputComparison {
-  const { programs, items } = blockProbe()
+export function compareOutputs(
+  outputs: ProbeOutputs['outputs'],
+  context: ProbeContext,
+  { programs, items }: ProbeCalls = blockProbe(),
+): OutputComparison {
   const run = (program: Program, gas: bigint): string => {
     const outcome = complete(runProgram(program, { ...context, gas }))
     return outcome.kind === 'returned' ? toHex(outcome.output) : '0x0'
@@ -66,7 +69,7 @@ export function compareOutputs(outputs: ProbeOutputs['outputs'], context: ProbeC
   const output = run(programs[0], gasCap)
   const theirs = rowsOf(outputs[0] ?? '')
   const rows = rowsOf(output)
-  const isEqual = items.map((_, i) => comparedText(theirs[i], i) === comparedText(rows[i], i))
+  const isEqual = items.map(({ name }, i) => comparedText(theirs[i], name) === comparedText(rows[i], name))
 
   const otherStartGas: string[] = []
   if (startGas(output) !== startGas(outputs[0])) otherStartGas.push('defaultGas')
@@ -78,8 +81,8 @@ export function compareOutputs(outputs: ProbeOutputs['outputs'], context: ProbeC
  * Returns the part of an item's row that is compared. For a precompile, which has no name, that is only the
  * gas and the first word. The rest includes its code hash, which depends on whether someone has sent it ether.
  */
-export function comparedText(row: Row | undefined, index: number): string | undefined {
-  return blockProbe().items[index]?.name ? row?.text : `${row?.gasUsed} ${row?.word}`
+export function comparedText(row: Row | undefined, name?: string): string | undefined {
+  return name ? row?.text : `${row?.gasUsed} ${row?.word}`
 }
 
 /** Makes the probe's estimates, and returns the names of those that equal the node's. */
@@ -112,6 +115,6 @@ export function probeState(parentHash: Uint8Array): StateView {
 }
 
 /** Returns the first output word of the snippet with this name. */
-export function wordOf(rows: readonly Row[], name: string): bigint {
-  return rows[blockProbe().items.findIndex((item) => item.name === name)]?.word ?? 0n
+export function wordOf(rows: readonly Row[], name: string, { items }: ProbeCalls = blockProbe()): bigint {
+  return rows[items.findIndex((item) => item.name === name)]?.word ?? 0n
 }

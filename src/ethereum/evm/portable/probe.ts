@@ -4,9 +4,11 @@
  *
  * The *driver* is a contract that makes a list of calls, the *items*, and returns one *row* with the outcome
  * of each. The *block probe* is the set of programs that a master sends at each block. Its items are
- * *snippets*, small contracts that together cover every opcode.
+ * *snippets*, small contracts that together cover every opcode. The *short probe* has only those that read the
+ * block's environment.
  */
 import {
+  ENVIRONMENT,
   ESTIMATE_TOLERANCE,
   type Program,
   type ProgramAccount,
@@ -49,6 +51,7 @@ const HALTING = spare(0xfffa)
 const DELEGATING = spare(0xfff9)
 const REFUNDED = spare(0xfff8)
 const STOPPING = spare(0xfff7)
+const DEFAULT_SENDER: Hex = `0x${'00'.repeat(20)}`
 
 /**
  * The values that stand in for a caller's own when the node is asked to confirm how it treats such a field.
@@ -235,20 +238,26 @@ export const PROBED_GAS = 2_000_000n
 
 export type EstimateName = 'transfer' | 'refund' | 'floor' | 'exactValue' | 'exactFee'
 
-export interface BlockProbe {
+/** The calls of a probe. */
+export interface ProbeCalls {
   /**
    * The first program runs the items. The second and third show the gas that a call starts with, without and
    * with a gas limit.
    */
   readonly programs: readonly [Program, Program, Program]
-  /** The programs for `eth_estimateGas`, each with the fraction by which the node's result may differ. */
-  readonly estimates: Readonly<Record<EstimateName, Program & { readonly tolerance: number }>>
   /**
    * The snippets, followed by the calls to precompiles. The latter have no name and confirm nothing, but
    * their results are part of the profile's fingerprint, the hash by which a change in the node's behaviour
    * is noticed.
    */
   readonly items: readonly (Item & { readonly name?: string })[]
+}
+
+export interface BlockProbe extends ProbeCalls {
+  /** The programs for `eth_estimateGas`, each with the fraction by which the node's result may differ. */
+  readonly estimates: Readonly<Record<EstimateName, Program & { readonly tolerance: number }>>
+  /** The calls of the short probe. Only its first program is its own, and it has the same estimates. */
+  readonly short: ProbeCalls
 }
 
 let probe: BlockProbe | undefined
@@ -273,7 +282,7 @@ function buildProbe(): BlockProbe {
     [HALTING]: { code: HALTING_CODE, balance: '0x1' },
     [DELEGATING]: { code: `0xef0100${ECHO.slice(2)}`, balance: '0x0' },
     // Fix the balance of the default sender, because a node might otherwise give it ether for the call.
-    '0x0000000000000000000000000000000000000000': { code: '0x', balance: '0x77' },
+    [DEFAULT_SENDER]: { code: '0x', balance: '0x77' },
   }
 
   const snippets = Object.entries(SNIPPETS).map(([name, text], i) => {
@@ -302,7 +311,18 @@ function buildProbe(): BlockProbe {
     gas: `0x${PROBED_GAS.toString(16)}`,
   })
   const programs = [{ call, overrides: { ...overrides, ...accounts } }, driverFor([]), limited] as const
-  return { programs, estimates: buildEstimates(), items }
+  return { programs, estimates: buildEstimates(), items, short: shorten({ programs, items }) }
+}
+
+/** Leaves out the items whose results only a fork can change. */
+function shorten({ programs: [all, ...others], items: allItems }: ProbeCalls): ProbeCalls {
+  const names: readonly unknown[] = [...ENVIRONMENT, 'GASPRICE']
+  const items = allItems.filter(({ name }) => names.includes(name))
+
+  const used: readonly string[] = [DRIVER, DEFAULT_SENDER, ...items.map(({ to }) => to)]
+  const accounts = Object.entries(all.overrides ?? {}).filter(([address]) => used.includes(address))
+  const first = { call: driverFor(items).call, overrides: Object.fromEntries(accounts) }
+  return { programs: [first, ...others], items }
 }
 
 /**

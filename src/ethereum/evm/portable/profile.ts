@@ -7,6 +7,9 @@
  * here under each recent fork. *Surcharges* are what the node charges beyond that fork's prices. An opcode is
  * confirmed if its snippet has the same output and gas under the fork that fits best. The profile's
  * *fingerprint* is a hash of the node's behaviour, which changes when that does.
+ *
+ * Blocks with one timestamp have the same rules, unless a fork begins at a block number. For all but the first of
+ * them, the *short probe* is therefore enough. It leaves out the snippets that only a fork can change.
  */
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { type CallProfile, ENVIRONMENT, PORTABLE_VERSION } from '#ethereum/chain/call-profile.ts'
@@ -16,11 +19,12 @@ import { Fault } from '#base/lib/fault.ts'
 import { unpaced } from '#base/lib/pace.ts'
 import { type EvmEnvironment, SPEC } from '#ethereum/revm/evm-values.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
-import { blockProbe, PRICES, type Row, rowsOf } from './probe.ts'
+import { blockProbe, PRICES, type ProbeCalls, type Row, rowsOf } from './probe.ts'
 import {
   compareOutputs,
   comparedText,
   equalEstimates,
+  type OutputComparison,
   type ProbeContext,
   type ProbeOutputs,
   probeState,
@@ -55,7 +59,9 @@ export interface NodeIdentity {
 }
 
 /** The part of a profile that the programs' outputs decide. */
-type Compared = Omit<CallProfile, 'hasEstimates' | 'hasGasFloor' | 'hasOnlyGasFee' | 'laterForks'>
+type Compared = Omit<CallProfile, keyof Estimated | 'laterForks'>
+/** The part that the estimates decide. */
+type Estimated = Pick<CallProfile, 'hasEstimates' | 'hasGasFloor' | 'hasOnlyGasFee'>
 
 /**
  * Returns the profile of a block.
@@ -66,9 +72,7 @@ type Compared = Omit<CallProfile, 'hasEstimates' | 'hasGasFloor' | 'hasOnlyGasFe
 export function profileFrom(results: ProbeResults, node: NodeIdentity, last?: CallProfile): CallProfile {
   const { block, outputs, estimates } = results
   const rows = requireRows(outputs)
-
-  const words = ENVIRONMENT.map((name) => [name, `0x${wordOf(rows, name).toString(16)}`])
-  const environment = Object.fromEntries(words) as CallProfile['environment']
+  const environment = environmentIn(rows, blockProbe())
 
   const { version, forks = [] } = node
   const isReached = (fork: ScheduledFork): boolean =>
@@ -82,16 +86,58 @@ export function profileFrom(results: ProbeResults, node: NodeIdentity, last?: Ca
   const stillFits = withLastFit !== undefined && withLastFit.fingerprint === last?.fingerprint
   const profile = stillFits ? withLastFit : bestFit(rows, attempt)
 
-  // Of the probe's estimates, `transfer` and `refund` show whether the node searches as Drover does, and
-  // `floor` whether it requires the same minimum gas for large input (EIP-7623).
-  const equal = equalEstimates(estimates, probeContext(profile))
+  const laterForks = forks.filter((fork) => !isReached(fork)).map(({ key, at }) => ({ key, at }))
+  return { ...profile, ...judgeEstimates(estimates, profile), laterForks }
+}
+
+/** Returns true if a block has the rules of an earlier profile, provided that it has its timestamp. */
+export function mayShareRules({ number }: BlockRef, earlier: CallProfile): boolean {
+  const timestamp = Number(earlier.environment.TIMESTAMP)
+  return (
+    number > earlier.block.number &&
+    !earlier.laterForks.some((fork) => hasReached({ number, timestamp }, fork))
+  )
+}
+
+/**
+ * Returns the profile of a block from the results of the short probe. Returns undefined unless the block has the rules
+ * of the earlier profile, and the results confirm just what that does.
+ *
+ * @throws Fault evm/not-portable
+ */
+export function profileFromShort(results: ProbeResults, earlier: CallProfile): CallProfile | undefined {
+  const { block, outputs, estimates } = results
+  const { short } = blockProbe()
+  const environment = environmentIn(requireRows(outputs, short), short)
+  if (environment.TIMESTAMP !== earlier.environment.TIMESTAMP || !mayShareRules(block, earlier))
+    return undefined
+
+  const profile = { ...earlier, block, environment }
+  const comparison = compareOutputs(outputs, probeContext(profile), short)
+  const tested: readonly unknown[] = [...short.items.map(({ name }) => name), 'defaultGas', 'givenGas']
+  const expected = earlier.unconfirmed.filter((name) => tested.includes(name))
+  const isSame =
+    comparison.gasCap === BigInt(earlier.gasCap) &&
+    unconfirmedIn(comparison, short).join() === expected.join()
+  return isSame ? { ...profile, ...judgeEstimates(estimates, profile) } : undefined
+}
+
+function environmentIn(rows: readonly Row[], calls: ProbeCalls): CallProfile['environment'] {
+  const words = ENVIRONMENT.map((name) => [name, `0x${wordOf(rows, name, calls).toString(16)}`])
+  return Object.fromEntries(words) as CallProfile['environment']
+}
+
+/**
+ * Compares the probe's estimates. `transfer` and `refund` show whether the node searches as Drover does, and `floor`
+ * whether it requires the same minimum gas for large input (EIP-7623).
+ */
+function judgeEstimates(estimates: ProbeResults['estimates'], fit: Fit): Estimated {
+  const equal = equalEstimates(estimates, probeContext(fit))
   const hasOnlyGasFee = equal.includes('exactValue') && equal.includes('exactFee')
   return {
-    ...profile,
     hasEstimates: equal.includes('transfer') && equal.includes('refund') && hasOnlyGasFee,
     hasGasFloor: equal.includes('floor'),
     hasOnlyGasFee,
-    laterForks: forks.filter((fork) => !isReached(fork)).map(({ key, at }) => ({ key, at })),
   }
 }
 
@@ -126,25 +172,30 @@ function probeContext(fit: Fit): ProbeContext {
 function compare(fit: Fit & Pick<CallProfile, 'block'>, outputs: readonly string[], identity: string) {
   const { items } = blockProbe()
   const context = probeContext(fit)
-  const { rows, isEqual, gasCap, otherStartGas } = compareOutputs(outputs, context)
-
-  const unconfirmed = items.flatMap(({ name, to, gas }, i) => {
-    if (name === undefined) return isEqual[i] ? [] : `0x${BigInt(to).toString(16)}`
-    // Do not confirm a snippet that used all its gas, because every such failure looks the same.
-    return isEqual[i] && Number(rows[i]?.gasUsed) < gas ? [] : name.split(' ')
-  })
-  unconfirmed.push(...otherStartGas)
+  const comparison = compareOutputs(outputs, context)
+  const { rows, isEqual, gasCap } = comparison
+  const unconfirmed = unconfirmedIn(comparison, blockProbe())
 
   // Hash the node's behaviour into the fingerprint. Leave out a gas cap that is unconfirmed, or that equals
   // the block's gas limit and so may change with each block.
   const precompiles = rowsOf(outputs[0] ?? '')
-    .map(comparedText)
     .filter((_, i) => items[i]?.name === undefined)
+    .map((row) => comparedText(row))
   const isCapFixed = !unconfirmed.includes('defaultGas') && gasCap !== context.environment.gasLimit
   const parts = [identity, fit.fork, fit.surcharges, unconfirmed, precompiles, isCapFixed && `${gasCap}`]
   const fingerprint = toHex(keccak256(utf8(JSON.stringify(parts))), 0, 8)
   const profile: Compared = { ...fit, fingerprint, unconfirmed, gasCap: `0x${gasCap.toString(16)}` }
   return { profile, rows, equalRows: isEqual.filter(Boolean).length }
+}
+
+/** Lists the features in which the node differs, as `CallProfile.unconfirmed` does. */
+function unconfirmedIn({ rows, isEqual, otherStartGas }: OutputComparison, { items }: ProbeCalls): string[] {
+  const ofItems = items.flatMap(({ name, to, gas }, i) => {
+    if (name === undefined) return isEqual[i] ? [] : `0x${BigInt(to).toString(16)}`
+    // Do not confirm a snippet that used all its gas, because every such failure looks the same.
+    return isEqual[i] && Number(rows[i]?.gasUsed) < gas ? [] : name.split(' ')
+  })
+  return [...ofItems, ...otherStartGas]
 }
 
 /**

@@ -9,8 +9,13 @@
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { CallProfile, Comparison, Program } from '#ethereum/chain/call-profile.ts'
 import { assemble } from '#ethereum/evm/portable/assemble.ts'
-import { blockProbe, programOf, rowsOf } from '#ethereum/evm/portable/probe.ts'
-import { type NodeIdentity, profileFrom } from '#ethereum/evm/portable/profile.ts'
+import { blockProbe, type ProbeCalls, programOf, rowsOf } from '#ethereum/evm/portable/probe.ts'
+import {
+  type NodeIdentity,
+  type ProbeResults,
+  profileFrom,
+  profileFromShort,
+} from '#ethereum/evm/portable/profile.ts'
 import { paramsOf } from '#ethereum/evm/portable/program.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { Fault, faultCode } from '#base/lib/fault.ts'
@@ -61,23 +66,47 @@ export async function probeBlock(
   { number, hash }: BlockRef,
   known: NodeIdentity & { readonly last?: CallProfile | undefined } = {},
 ): Promise<CallProfile> {
-  const block = { number, hash }
-  const { programs, estimates } = blockProbe()
-  const [outcomes, estimated] = await Promise.all([
-    Promise.all(programs.map((program) => call('eth_call', paramsOf(program, block)))),
-    Promise.all(
-      Object.values(estimates).map((program) => resultOf(call('eth_estimateGas', paramsOf(program, block)))),
-    ),
-  ])
+  const results = await sendProbe(call, { number, hash }, blockProbe())
+  return profileFrom(results, known, known.last)
+}
 
-  const outputs = outcomes.map((outcome) => {
-    if ('result' in outcome) return String(outcome.result).toLowerCase()
-    const message = `the node refused the probe: ${shorten(String(outcome.error.message))}`
-    throw new Fault('master/client-error', message, {
-      isMissing: isMissingData(classifyError(outcome.error)),
-    })
-  })
-  return profileFrom({ block, outputs, estimates: estimated }, known, known.last)
+/**
+ * Probes a block that may have the timestamp of the previous profile, which is of the same node. It sends the short
+ * probe, and the program with all snippets only if that is not enough.
+ *
+ * @param known.onFull is called before that program is sent
+ * @throws like {@link probeBlock}
+ */
+export async function probeShortFirst(
+  call: NodeCall,
+  { number, hash }: BlockRef,
+  known: NodeIdentity & { readonly last: CallProfile; readonly onFull: () => void },
+): Promise<CallProfile> {
+  const { programs, short } = blockProbe()
+  const results = await sendProbe(call, { number, hash }, short)
+  const profile = profileFromShort(results, known.last)
+  if (profile !== undefined) return profile
+
+  known.onFull()
+  const output = outputOf(await call('eth_call', paramsOf(programs[0], results.block)))
+  return profileFrom({ ...results, outputs: results.outputs.with(0, output) }, known, known.last)
+}
+
+async function sendProbe(call: NodeCall, block: BlockRef, { programs }: ProbeCalls): Promise<ProbeResults> {
+  const estimate = (program: Program) => resultOf(call('eth_estimateGas', paramsOf(program, block)))
+  const [outcomes, estimates] = await Promise.all([
+    Promise.all(programs.map((program) => call('eth_call', paramsOf(program, block)))),
+    Promise.all(Object.values(blockProbe().estimates).map(estimate)),
+  ])
+  return { block, outputs: outcomes.map(outputOf), estimates }
+}
+
+/** Returns the output of one of the probe's calls. @throws Fault master/client-error */
+function outputOf(outcome: RpcOutcome): string {
+  if ('result' in outcome) return String(outcome.result).toLowerCase()
+
+  const message = `the node refused the probe: ${shorten(String(outcome.error.message))}`
+  throw new Fault('master/client-error', message, { isMissing: isMissingData(classifyError(outcome.error)) })
 }
 
 /**

@@ -35,6 +35,7 @@ import {
 import { unmarked } from '#ethereum/chain/listed-profile.ts'
 import { BORROWED_BLOCKS } from '#ethereum/evm/portable/guarded-block.ts'
 import { rowsOf } from '#ethereum/evm/portable/probe.ts'
+import { mayShareRules } from '#ethereum/evm/portable/profile.ts'
 import { SUSPENDED } from '#ethereum/evm/portable/samples.ts'
 import { paramsOf } from '#ethereum/evm/portable/program.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -56,6 +57,7 @@ import {
   isEqual,
   type NodeCall,
   probeBlock,
+  probeShortFirst,
   refusesSender,
   responseTo,
 } from './node-checks.ts'
@@ -63,7 +65,9 @@ import type { PortablePolicy } from '#master/listing/policy.ts'
 import { refutedKeys } from './refutations.ts'
 
 /** What a probe costs in units of the budget, of which a cheap call costs one. */
-const PROBE_UNITS = 10
+const PROBE_UNITS = { full: 10, short: 6 }
+/** Below this block time, many blocks have their parent's timestamp, so that the short probe is tried first. */
+const SHORT_PROBE_BLOCK_MS = 750
 /** What an estimate costs in calls, because the node runs it several times. */
 const ESTIMATE_CALLS = 4
 /** A check with more gas than this is charged to the share for costly work. */
@@ -494,16 +498,21 @@ export class PortableCalls {
 
     // Charge an older block to `costly`, the share for costly work, because callers choose those blocks, and
     // must not use up the share for new heads.
-    const release = this.#spend(share ?? (isAtHead ? 'probes' : 'costly'), PROBE_UNITS)
+    const isShort = this.#suitsShortProbe(block, node, clientChain.blockTimeMs)
+    const paid = isShort ? PROBE_UNITS.short : PROBE_UNITS.full
+    const release = this.#spend(share ?? (isAtHead ? 'probes' : 'costly'), paid)
     if (release === undefined) return undefined
 
-    let refund = 0
+    let units = paid
+    const onFull = (): void => {
+      units = PROBE_UNITS.full
+    }
     const onFailure = (error: unknown): undefined => {
       if (!(error instanceof Fault)) throw error
 
       // Refund half if the node lacks the state, because it then refuses the calls at once.
       const isMissing = error.detail['isMissing'] === true
-      if (isMissing) refund = PROBE_UNITS / 2
+      if (isMissing) units /= 2
 
       // The state of a block at the head may appear at any moment, so allow an immediate retry.
       const isTooEarly = isMissing && isAtHead
@@ -516,21 +525,40 @@ export class PortableCalls {
       return result
     }
 
-    const done = this.#probe(block, isAtHead)
+    const done = this.#probe(block, { isAtHead, isShort, onFull })
       .then(onProfile, onFailure)
-      .finally(() => release(-refund))
+      .finally(() => release(units - paid))
 
     const probe: Probe = { node, done, retryMs: Number.POSITIVE_INFINITY }
     this.#probes.set(block.hash, probe)
     return done
   }
 
+  /** Returns true if a block may well have the timestamp and the rules of the last probed head, at the same node. */
+  #suitsShortProbe(block: BlockRef, node: string, blockTimeMs: number): boolean {
+    const head = this.#head
+    const isFastChain = blockTimeMs > 0 && blockTimeMs < SHORT_PROBE_BLOCK_MS
+    if (head === undefined || !isFastChain) return false
+    return this.#probes.peek(head.block.hash)?.node === node && mayShareRules(block, head)
+  }
+
   /** Probes a block, and adds its profile to the reports. Returns undefined if portable calls were turned off meanwhile. */
-  async #probe(block: BlockRef, isAtHead: boolean): Promise<CallProfile | undefined> {
+  async #probe(
+    block: BlockRef,
+    {
+      isAtHead,
+      isShort,
+      onFull,
+    }: { readonly isAtHead: boolean; readonly isShort: boolean; readonly onFull: () => void },
+  ): Promise<CallProfile | undefined> {
     const { call, status, policy } = this.#deps
     const last = this.#head && { ...this.#head, fingerprint: unmarked(this.#head.fingerprint) }
     const node = { version: status()?.profile?.version, forks: policy.forks(), last }
-    const profile = policy.complete(await probeBlock(call, block, node))
+    const probing =
+      isShort && last
+        ? probeShortFirst(call, block, { ...node, last, onFull })
+        : probeBlock(call, block, node)
+    const profile = policy.complete(await probing)
     if (this.#isOff()) return undefined
 
     // Take the current fingerprint only from the newest block, because probes may end out of order. A block
