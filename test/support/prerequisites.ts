@@ -127,6 +127,10 @@ const PEERS = {
     remedy: "BASE_RETH does not name a binary of Base's node: see docs/internals/testing.md",
     isInstalled: () => BASE_RETH !== undefined && existsSync(BASE_RETH),
   },
+  'bsc-jenner': {
+    remedy: 'BSC does not name a binary of BSC 1.8.3 or later: see docs/internals/testing.md',
+    isInstalled: () => process.env['BSC'] !== undefined && existsSync(BSC),
+  },
   'bor-binary': {
     remedy: 'BOR does not name a bor binary: see docs/internals/testing.md',
     isInstalled: () => BOR !== undefined && existsSync(BOR),

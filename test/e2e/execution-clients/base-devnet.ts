@@ -1,6 +1,6 @@
 /**
  * A devnet of one unmodified Base node (BASE_RETH), with this file acting as its rollup node. All forks up to
- * Denim are active from the genesis, and Everest follows after a few blocks. The node runs on its default flags, without
+ * Denim are active from the genesis, and Everest may follow after a few blocks. The node runs on its default flags, without
  * peers or a sequencer.
  */
 import assert from 'node:assert/strict'
@@ -18,7 +18,7 @@ import { freePort } from '#test/support/free-port.ts'
 import { BASE_RETH } from '#test/support/prerequisites.ts'
 
 const GENESIS_TIME = 1_795_000_000
-const BLOCK_MS = 200
+export const BLOCK_MS = 200
 const GAS_LIMIT = 200_000_000
 const SEQUENCER_VAULT = '0x4200000000000000000000000000000000000011'
 
@@ -49,8 +49,8 @@ export class BaseDevnet {
   #head: BaseBlock | undefined
   #metricsAddress = ''
 
-  /** @param everestBlock the first block of Everest, a multiple of 5 */
-  static async start(stack: AsyncDisposableStack, alloc: Alloc, everestBlock: number): Promise<BaseDevnet> {
+  /** @param everestBlock the first block of Everest, a multiple of 5. Without it, that fork is not scheduled. */
+  static async start(stack: AsyncDisposableStack, alloc: Alloc, everestBlock?: number): Promise<BaseDevnet> {
     const net = new BaseDevnet(alloc, everestBlock)
     stack.defer(async () => {
       await net.node.stop()
@@ -66,7 +66,7 @@ export class BaseDevnet {
     return net
   }
 
-  private constructor(alloc: Alloc, everestBlock: number) {
+  private constructor(alloc: Alloc, everestBlock: number | undefined) {
     this.genesis = genesisOf(alloc, everestBlock)
     const genesisFile = join(this.#dir, 'genesis.json')
     writeFileSync(genesisFile, JSON.stringify(this.genesis))
@@ -140,8 +140,9 @@ export class BaseDevnet {
   }
 }
 
-function genesisOf(alloc: Alloc, everestBlock: number): Json {
-  const base = { azul: 0, beryl: 0, cobalt: 0, denim: 0, everest: timeOf(everestBlock) }
+function genesisOf(alloc: Alloc, everestBlock: number | undefined): Json {
+  const everest = everestBlock === undefined ? {} : { everest: timeOf(everestBlock) }
+  const base = { azul: 0, beryl: 0, cobalt: 0, denim: 0, ...everest }
   // Stores its argument in slot 0.
   const baseTime = { balance: '0x0', code: '0x600435600055', storage: { [IMPLEMENTATION_SLOT]: word(1) } }
   return {

@@ -4,8 +4,8 @@
  * A *run* is an execution of a caller's call under the *guard*, which refuses what the block's profile has
  * not confirmed. A *fact* is something else that the run depends on and that the node must confirm: the
  * behaviour of a system account as a *callee* (any account that the run calls), as the recipient or as the
- * sender, or the call's *form* (which optional fields it has, and what kind of gas limit). A *confirmation*
- * checks facts that are still unknown.
+ * sender, the reads of a variant of native tokens, or the call's *form* (which optional fields it has, and what
+ * kind of gas limit). A *confirmation* checks facts that are still unknown.
  *
  * Each check is a *program*, an `eth_call` that runs on Drover's EVM first to produce the expected output.
  * Many use the *driver*, a contract that calls a list of accounts and reports each one's result and gas
@@ -27,6 +27,8 @@ import {
   runGuarded,
 } from './guard.ts'
 import type { GuardedBlock } from './guarded-block.ts'
+import { tokenPrograms, type TokenPrograms } from './native-token-programs.ts'
+import { variantOf } from './native-tokens.ts'
 import { driverAt, driverFor, EXAMPLE, type Item, PROBED_GAS, programOf } from './probe.ts'
 import { programOfCall, quantityOf, runProgram } from './program.ts'
 import { hasCode, type PortableRequest } from './request.ts'
@@ -59,6 +61,7 @@ const FACTS = {
   recipient: ({ key }: Callee, run: GuardedRun) => scopeKey(`to ${key}`, run),
   sender: (address: Hex) => `from ${address}`,
   replacedCode: (address: Hex) => `code ${address}`,
+  tokens: (token: Hex, use: keyof TokenPrograms) => `tokens ${variantOf(token)?.prefix} ${use}`,
   form: ({ fields, gas, needsExactGas, isCreation, senderCreates }: CallForm) =>
     `form ${gas} ${needsExactGas} ${isCreation} ${senderCreates} ${JSON.stringify(Object.entries(fields).sort(byName))}`,
 }
@@ -71,6 +74,21 @@ export function factsOf(run: GuardedRun): string[] {
   if (needs.sender !== undefined) facts.push(FACTS.sender(needs.sender))
   if (needs.form !== undefined) facts.push(FACTS.form(needs.form))
   for (const address of prepared.overridden.replaced) facts.push(FACTS.replacedCode(address))
+  if (needs.tokenReads.length > 0) facts.push(...tokenFactsOf(run).keys())
+  return facts
+}
+
+/** Maps the facts about a run's native tokens to a token and a program that confirm each. One holds for a whole variant. */
+function tokenFactsOf({
+  needs,
+  prepared,
+}: GuardedRun): Map<string, { token: Hex; use: keyof TokenPrograms }> {
+  const recipient = prepared.call.to && toHex(prepared.call.to)
+  const facts: ReturnType<typeof tokenFactsOf> = new Map()
+  for (const token of needs.tokenReads.map(addressOf)) {
+    const uses = token === recipient ? (['asCallee', 'asRecipient'] as const) : (['asCallee'] as const)
+    for (const use of uses) facts.set(FACTS.tokens(token, use), { token, use })
+  }
   return facts
 }
 
@@ -108,6 +126,9 @@ export function* confirmationsFor(
 
   for (const [fact, program] of programsFor(run, site.block))
     if (unknown.has(fact)) checks.push(yield* confirmationOf(program, [fact], site))
+
+  for (const [fact, { token, use }] of tokenFactsOf(run))
+    if (unknown.has(fact)) checks.push(yield* confirmTokens(fact, { token, use }, site))
 
   const unknownCallees = needs.callees.filter(({ key }) => unknown.has(key))
   const recipientFact = needs.recipient && FACTS.recipient(needs.recipient, run)
@@ -323,6 +344,20 @@ function* confirmationOf(
 ): Steps<Confirmation | undefined> {
   const comparison = comparisonOf(program, yield* runAt(program, site, site.block.environment))
   return comparison && { kind: 'confirmation', ...comparison, facts, isDriver: false }
+}
+
+/**
+ * Builds the check of a fact about native tokens. It runs under the guard, and so returns undefined if the token does
+ * not exist at the block of the checks.
+ */
+function* confirmTokens(
+  fact: string,
+  { token, use }: { readonly token: Hex; readonly use: keyof TokenPrograms },
+  site: CheckSite,
+): Steps<Confirmation | undefined> {
+  const program = tokenPrograms(token)[use]
+  const comparison = comparisonOf(program, yield* runAt(program, site, site.block.guarded))
+  return comparison && { kind: 'confirmation', ...comparison, facts: [fact], isDriver: use === 'asCallee' }
 }
 
 /** Builds the check that confirms `facts` by repeating the call itself. */

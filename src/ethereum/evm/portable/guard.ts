@@ -20,8 +20,9 @@ import { type CallOutcome, runMessage } from '#ethereum/evm/call/call.ts'
 import { messageFrom } from '#ethereum/evm/message.ts'
 import { balanceOf, type MissingOutcome, preCheck } from '#ethereum/evm/pre-check.ts'
 import type { GuardedBlock } from './guarded-block.ts'
+import { variantOf } from './native-tokens.ts'
 import { PROBED_GAS } from './probe.ts'
-import { type PortableRequest, type PreparedCall, prepareCall } from './request.ts'
+import { hasMarker, type PortableRequest, type PreparedCall, prepareCall } from './request.ts'
 
 /**
  * The reason that is reported when a call is forwarded because it violates a condition, by the EVM's name for
@@ -77,8 +78,10 @@ export type GuardOutcome = GuardedRun | Refusal | MissingOutcome
 
 /** What a run needs the node to confirm. Most runs need nothing. */
 export interface Needs {
-  /** The run's calls to system accounts. */
+  /** The run's calls to system accounts, other than native tokens. */
   readonly callees: readonly Callee[]
+  /** The run's calls to native tokens. */
+  readonly tokenReads: readonly Callee[]
   /** The first of `callees`, if the call goes straight to it. Some nodes intercept only such a call. */
   readonly recipient: Callee | undefined
   /** The sender, if the caller has chosen it and it is a system account. */
@@ -213,7 +216,14 @@ export function judge(
   // start warm. If it may be cold only at the node, any frame with little gas could halt there.
   if (usage.inspectsSystem && (observesGas || mayHaveColdAccounts(block))) return REFUSALS.gas
 
-  return { kind: 'ran', block, prepared, outcome, usage, gas, needs: needsOf(attempt, usage, needsExactGas) }
+  // Refuse other bytecode at a native token's address, because a chain may ignore it.
+  const needs = needsOf(attempt, usage, needsExactGas)
+  for (const callee of needs.tokenReads) {
+    const isToken = hasMarker(addressOf(callee), prepared.overridden.view)
+    if (isToken !== true) return isToken || REFUSALS.no_code
+  }
+
+  return { kind: 'ran', block, prepared, outcome, usage, gas, needs }
 }
 
 /**
@@ -252,7 +262,13 @@ function needsOf(attempt: Attempt, usage: Usage, needsExactGas: boolean): Needs 
   const { ordinary } = attempt.prepared.overridden
 
   // Leave out the `ordinary` accounts, which look like system accounts only because of a state override.
-  const callees = usage.systemCallees.filter((callee) => !ordinary.has(addressOf(callee)))
+  const callees: Callee[] = []
+  const tokenReads: Callee[] = []
+  for (const callee of usage.systemCallees) {
+    if (variantOf(callee.key) !== undefined) tokenReads.push(callee)
+    else if (!ordinary.has(addressOf(callee))) callees.push(callee)
+  }
+
   const [first] = callees
   const isRecipient = first !== undefined && to !== undefined && addressOf(first) === toHex(to)
 
@@ -262,6 +278,7 @@ function needsOf(attempt: Attempt, usage: Usage, needsExactGas: boolean): Needs 
 
   return {
     callees,
+    tokenReads,
     recipient: isRecipient ? first : undefined,
     sender: hasSystemSender ? toHex(from) : undefined,
     form: formOf(attempt, { needsExactGas, senderCreates: hasSender && usage.creates }),

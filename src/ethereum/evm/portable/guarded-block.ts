@@ -10,6 +10,7 @@ import type { ListedProfile } from '#ethereum/chain/listed-profile.ts'
 import { toHex } from '#base/lib/bytes.ts'
 import type { EvmEnvironment } from '#ethereum/revm/evm-values.ts'
 import { OPCODES } from './assemble.ts'
+import { readNativeToken } from './native-tokens.ts'
 import { blockProbe } from './probe.ts'
 import { environmentOf, originOf } from './profile.ts'
 
@@ -56,7 +57,7 @@ export function guardBlock<Profile extends CallProfile>(
     confirmedOpcodes[opcode >> 3] = (confirmedOpcodes[opcode >> 3] as number) | (1 << (opcode & 7))
   }
 
-  const environment = environmentOf(profile)
+  const environment = { ...environmentOf(profile), nativeContracts: readNativeToken }
   return {
     profile,
     header,

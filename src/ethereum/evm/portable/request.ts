@@ -11,6 +11,7 @@ import { overrideState } from '#ethereum/evm/call/overrides.ts'
 import { checkCallArgs } from '#ethereum/evm/message.ts'
 import type { MissingOutcome } from '#ethereum/evm/pre-check.ts'
 import type { GuardedBlock } from './guarded-block.ts'
+import { MARKER_HASH, variantOf } from './native-tokens.ts'
 import { isPatterned, PLACEHOLDERS } from './patterned-address.ts'
 import { EXAMPLE } from './probe.ts'
 
@@ -108,6 +109,12 @@ export function hasCode(address: Uint8Array, view: StateView): boolean | Missing
   return 'kind' in account ? account : account.hasCode
 }
 
+/** Returns whether an account has the bytecode of a native token, or the key that is missing. */
+export function hasMarker(address: Hex, view: StateView): boolean | MissingOutcome {
+  const account = readAccount(fromHex(address), view)
+  return 'kind' in account ? account : account.codeHash === MARKER_HASH
+}
+
 /** Returns the example values of the call's optional fields, or undefined if a field is not portable. */
 function fieldsOf({ json, call }: PortableRequest): PreparedCall['fields'] | undefined {
   const fields: Record<string, unknown> = {}
@@ -137,7 +144,8 @@ function validFeeCap(call: CallInput, { environment, header }: GuardedBlock): bi
  *
  * An ordinary account may have any override, except a delegation if the node has not confirmed how it treats
  * those. A system account may have one only if it has code or is one of the `PLACEHOLDERS`, because it may
- * otherwise be a precompile, and only if the override neither sets its nonce nor removes its code.
+ * otherwise be a precompile, and only if the override neither sets its nonce nor removes its code. A native token
+ * may only have single slots overridden, as in its confirmation, because other overrides may turn its native code off.
  */
 function applyOverrides(
   { state, overridesJson }: PortableRequest,
@@ -154,6 +162,7 @@ function applyOverrides(
   for (const [address, override] of state) {
     const { code, state: slots, stateDiff } = override
     if (code?.[0] === DELEGATION && profile.unconfirmed.includes('delegation')) return undefined
+    if (variantOf(address) !== undefined && !overridesOnlySlots(override)) return undefined
     bytes += (code?.length ?? 0) + OVERRIDE_BYTES * (1 + (slots?.size ?? 0) + (stateDiff?.size ?? 0))
 
     const account = readAccount(fromHex(address), view)
@@ -186,8 +195,13 @@ function hidesSystemAccount({ nonce, code }: AccountOverride): boolean {
   return nonce !== undefined || code?.length === 0
 }
 
+function overridesOnlySlots({ nonce, balance, code, state }: AccountOverride): boolean {
+  return [nonce, balance, code, state].every((field) => field === undefined)
+}
+
 interface Account {
   readonly nonce: bigint
+  readonly codeHash: Hex
   readonly hasCode: boolean
 }
 
@@ -196,9 +210,10 @@ function readAccount(address: Uint8Array, view: StateView): Account | MissingOut
   const lookup = view.account(address, record)
   if (lookup === Lookup.missing)
     return { kind: 'missing', keys: [{ kind: 'account', address: toHex(address) }] }
-  if (lookup === Lookup.absent) return { nonce: 0n, hasCode: false }
+  if (lookup === Lookup.absent) return { nonce: 0n, codeHash: EMPTY_CODE_HASH, hasCode: false }
 
-  return { nonce: bigintFrom(record.subarray(0, 8)), hasCode: toHex(record, 40) !== EMPTY_CODE_HASH }
+  const codeHash = toHex(record, 40)
+  return { nonce: bigintFrom(record.subarray(0, 8)), codeHash, hasCode: codeHash !== EMPTY_CODE_HASH }
 }
 
 /**
