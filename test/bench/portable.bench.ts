@@ -10,16 +10,18 @@
  *
  * It fails if a response that stayed off the node differs from the node's.
  *
+ *   --node base  runs the model beside Base's node in BASE_RETH, with five blocks a second. One token in a hundred is
+ *               then native, which none can be on geth.
  *   --keep DIR  leaves the data directories and logs of the measurement of `overhead` in this new directory
  */
 import assert from 'node:assert/strict'
 import { createPrng } from '#base/lib/prng.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { exitWithError, integerFlag } from '#tools/lib/flags.ts'
+import { choiceFlag, exitWithError, integerFlag } from '#tools/lib/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
 import { median } from './load.ts'
-import { attach, type Bed, type Model, openModel, startGethNode } from './long-tail/bed.ts'
+import { attach, type Bed, type Model, openModel, startBaseNode, startGethNode } from './long-tail/bed.ts'
 import { SIZES } from './long-tail/model.ts'
 import { bodyAt, type Request } from './long-tail/requests.ts'
 import {
@@ -51,7 +53,14 @@ const REPLICA_ROUNDS_FACTOR = 5
 const MODEL_REQUESTS = 1_000
 const WAIT_MS = 120_000
 
+/** The nodes beside which the model can run. Only geth has rules, which the master then hides. */
+const NODES = {
+  geth: { start: startGethNode, prerequisites: [], rules: 'hidden', nativeTokens: undefined },
+  base: { start: startBaseNode, prerequisites: ['base-binary'], rules: 'detected', nativeTokens: 'B20' },
+} as const
+
 interface Plan {
+  readonly node: (typeof NODES)[keyof typeof NODES]
   readonly rounds: number
   readonly turnSeconds: number
   readonly log: (line: string) => void
@@ -65,17 +74,26 @@ interface MeteredBed extends Bed {
 export const bench: Bench = {
   name: 'portable',
   summary: "an L2's calls and estimates on a chain without rules vs. forwarding them, and vs. trusted rules",
-  flags: ['rounds', 'keep'],
+  flags: ['rounds', 'node', 'keep'],
   async run({ quick, flags, log }) {
-    const plan = { rounds: integerFlag(flags, 'rounds', quick ? 3 : 7), turnSeconds: quick ? 10 : 20, log }
+    const node = NODES[choiceFlag(flags, 'node', ['geth', 'base']) ?? 'geth']
+    const plan = {
+      node,
+      rounds: integerFlag(flags, 'rounds', quick ? 3 : 7),
+      turnSeconds: quick ? 10 : 20,
+      log,
+    }
     const missing =
-      process.platform === 'linux' ? needs('geth').skip : 'it reads CPU times from the /proc of Linux'
+      process.platform === 'linux'
+        ? needs('geth', ...node.prerequisites).skip
+        : 'it reads CPU times from the /proc of Linux'
     if (missing !== undefined) exitWithError('bench portable', missing)
     const runDir = createRunDir(flags['keep'])
 
     // Turn the self-check off, because its calls would count as the node's CPU time.
     process.env['DROVER_SKIP_SELF_CHECK'] = '*'
-    const traffic = await measureModel(await openModel(quick ? SIZES.quick : SIZES.full), plan)
+    const size = { ...(quick ? SIZES.quick : SIZES.full), nativeTokens: node.nativeTokens }
+    const traffic = await measureModel(await openModel(size), plan)
     const overhead = await measureOverhead(runDir, plan)
 
     const rounded = (figure: number): number => Number(figure.toFixed(3))
@@ -101,9 +119,12 @@ async function measureModel(model: Model, plan: Plan) {
   // Give each setting a node of its own, which has blocks only during its turns. The other cluster is idle meanwhile.
   const offStack = stack.use(new AsyncDisposableStack())
   const start = async (owner: AsyncDisposableStack, replicas: number, setting: 'on' | 'off') => {
-    const node = await startGethNode(model, owner)
+    const node = await plan.node.start(model, owner)
     const masterFlags = ['--portable-calls', setting]
-    return { ...(await attach(node, { replicas, rules: 'hidden', masterFlags }, owner)), nodePid: node.pid }
+    return {
+      ...(await attach(node, { replicas, rules: plan.node.rules, masterFlags }, owner)),
+      nodePid: node.pid,
+    }
   }
   plan.log('filling replicas')
   const [on, off] = await Promise.all([start(stack, 2, 'on'), start(offStack, 1, 'off')])
@@ -126,9 +147,12 @@ async function measureModel(model: Model, plan: Plan) {
   plan.log('comparing responses')
   const compared = await compareWithNode(on.node, [...early, ...exchanges])
 
-  plan.log("measuring the model's calls at the replicas")
-  const trusted = await attach(on.node, { replicas: 1, rules: 'detected' }, stack)
-  const callRows = await measureModelCalls({ portable: on, trusted }, model, plan)
+  const callRows: BenchRow[] = []
+  if (plan.node.rules === 'hidden') {
+    plan.log("measuring the model's calls at the replicas")
+    const trusted = await attach(on.node, { replicas: 1, rules: 'detected' }, stack)
+    callRows.push(...(await measureModelCalls({ portable: on, trusted }, model, plan)))
+  }
 
   const local = localShare(exchanges)
   const kinds = sharesByKind(exchanges)

@@ -1,25 +1,31 @@
 /** The test bed of the model: a node that has its accounts, and a cluster that attaches to that node. */
 import { writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import type { KnownChain } from '#ethereum/chain/fork/known-chains.ts'
 import type { Hex } from '#base/lib/bytes.ts'
 import { FULL_SPEED } from '#test/bench/workload/deployment.ts'
 import { startBsc } from '#test/e2e/chains/bsc-devnet.ts'
+import { BaseDevnet, BLOCK_MS } from '#test/e2e/execution-clients/base-devnet.ts'
 import { SYNC_PROGRESS_METRIC } from '#test/e2e/geth/attached/pool.ts'
 import { type Alloc, Devnet, DEVNET_CHAIN_ID } from '#test/e2e/geth/devnet.ts'
 import { fund, Wallet } from '#test/e2e/geth/wallet.ts'
 import { type Cluster, startCluster, UNCACHED } from '#test/support/cluster.ts'
 import { result } from '#test/support/json-rpc.ts'
-import { listDevnet } from '#test/support/known-chain.ts'
+import { listDevnet, shippedEntry } from '#test/support/known-chain.ts'
 import { untilLinked } from '#test/support/wait-for-links.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { loadBytecode } from './bytecode.ts'
 import { allocOf } from './genesis.ts'
-import { createModel, type Size, wallet } from './model.ts'
+import { createModel, NATIVE, type Size, token, wallet } from './model.ts'
 import { type Request, requestOf, transfer } from './requests.ts'
 
 const WAIT_MS = 600_000
+const TRADER = 'trader'
+/** Base's node writes its database, from which replicas copy the state, once it has about 70 blocks in memory. */
+const BASE_BLOCKS = { beforeAttaching: 80, finality: 100, transfers: 4 }
 
 export interface Model {
+  readonly size: Size
   readonly alloc: Alloc
   /** Draws the next requests. Every run has the same sequence. */
   draw(count: number): Request[]
@@ -31,6 +37,10 @@ export interface ModelNode {
   /** The address for a master. */
   readonly client: string
   readonly genesisFile: string
+  /** Its entry in the table of known chains, if the devnet is to be listed with one that this release ships. */
+  readonly entry?: KnownChain
+  /** How often `mine` is called under traffic, if not every two seconds. */
+  readonly blockMs?: number
   /** Includes a transfer of a popular token in a block. */
   mine(): Promise<unknown>
 }
@@ -45,7 +55,8 @@ export async function openModel(size: Size): Promise<Model> {
   const bytecode = await loadBytecode()
   const next = createModel(size, 'requests')
   return {
-    alloc: allocOf(size, bytecode),
+    size,
+    alloc: allocOf(size, bytecode, [new Wallet(TRADER).address]),
     draw: (count) => Array.from({ length: count }, () => requestOf(next(), bytecode)),
   }
 }
@@ -55,7 +66,7 @@ export async function startGethNode(
   { alloc }: Model,
   stack: AsyncDisposableStack,
 ): Promise<ModelNode & { readonly pid: number }> {
-  const trader = new Wallet('trader')
+  const trader = new Wallet(TRADER)
   const net = await Devnet.start({ alloc: { ...alloc, ...fund(trader) }, nodes: 0 })
   stack.defer(() => net.stop())
 
@@ -74,14 +85,42 @@ export async function startGethNode(
 
 /** Starts a node of BNB Smart Chain, which seals a block every 450 ms. */
 export async function startBscNode({ alloc }: Model, stack: AsyncDisposableStack): Promise<ModelNode> {
-  const trader = new Wallet('trader')
+  const trader = new Wallet(TRADER)
   const bsc = stack.use(await startBsc({ ...alloc, ...fund(trader) }))
   const mine = async () => bsc.mine([await signTransfer(trader)])
   return { http: bsc.http, client: `ipc:${bsc.ipc}`, genesisFile: bsc.genesisFile, mine }
 }
 
-function signTransfer(trader: Wallet): Promise<Hex> {
-  return trader.sign({ ...transfer(trader.nonce % 3, wallet(trader.nonce % 5), 1n), gas: 200_000n })
+/** Starts Base's node at its current fork. Each of its blocks also has a transfer of a native token. */
+export async function startBaseNode(
+  { size, alloc }: Model,
+  stack: AsyncDisposableStack,
+): Promise<ModelNode & { readonly pid: number; readonly blockMs: number; head(): number }> {
+  const trader = new Wallet(TRADER)
+  const net = await BaseDevnet.start(stack, { ...alloc, ...fund(trader) })
+  net.finalityDepth = BASE_BLOCKS.finality
+  while (net.head.number < BASE_BLOCKS.beforeAttaching) await net.produce()
+
+  const mine = async (): Promise<void> => {
+    const transactions = [await signTransfer(trader, token(NATIVE.firstRank, size))]
+    while (transactions.length < BASE_BLOCKS.transfers) transactions.push(await signTransfer(trader))
+    await net.produce(transactions)
+  }
+  const { http, ipc, settings, pid } = net.node
+  return {
+    http,
+    client: `ipc:${ipc}`,
+    genesisFile: settings.genesisFile,
+    entry: shippedEntry('Base'),
+    blockMs: BLOCK_MS,
+    pid: pid as number,
+    head: () => net.head.number,
+    mine,
+  }
+}
+
+function signTransfer(trader: Wallet, to = token(trader.nonce % 3)): Promise<Hex> {
+  return trader.sign({ ...transfer(to, wallet(trader.nonce % 5), 1n), gas: 200_000n })
 }
 
 /**
@@ -102,7 +141,7 @@ export async function attach(
   const { client, genesisFile } = node
   const { replicas, rules, masterFlags = [] } = options
   const chainFlags = rules === 'hidden' ? ['--chain', writeChainWithoutRules(dirname(genesisFile))] : []
-  await listDevnet(node)
+  await listDevnet(node, node.entry)
   const cluster = await startCluster({
     client,
     genesisFile,

@@ -1,10 +1,12 @@
 /** The model's accounts, for the genesis of any chain. At full size, they take about 80 MB as JSON. */
-import { concat, numberToHex, pad } from 'viem'
+import { concat, numberToHex, pad, stringToHex } from 'viem'
 import type { Hex } from '#base/lib/bytes.ts'
 import { type Alloc, toHex } from '#test/e2e/geth/devnet.ts'
+import { MARKER, slotOf, type TokenStandard, wordOf } from '#test/support/native-tokens.ts'
 import type { Bytecode } from './bytecode.ts'
 import {
   addressOf,
+  isNative,
   MULTICALL,
   pool,
   ROUTER,
@@ -51,17 +53,26 @@ const PROXY_CODE = concat([
 /** PUSH0 INVALID */
 const INVALID_CODE = '0x5ffe'
 
-/** Returns the accounts of all contracts and wallets. Each wallet has one ether. */
-export function allocOf(size: Size, { runtime }: Bytecode): Alloc {
+/** Only the most active wallets hold the native tokens, because each balance takes a slot. */
+const NATIVE_HOLDERS = 100
+
+/**
+ * Returns the accounts of all contracts and wallets. Each wallet has one ether.
+ *
+ * @param traders further holders of the native tokens
+ */
+export function allocOf(size: Size, { runtime }: Bytecode, traders: readonly Hex[] = []): Alloc {
   const alloc: Alloc = { [MULTICALL]: contract(runtime.multicall), [ROUTER]: contract(runtime.router) }
   for (let rank = 0; rank < WALLETS; rank++) alloc[wallet(rank)] = { balance: toHex(10n ** 18n) }
 
   for (let i = 0; i < IMPLEMENTATIONS.clones + IMPLEMENTATIONS.proxies; i++)
     alloc[implementation(i)] = contract(withSuffix(runtime.token, SUFFIXES.implementations + i))
 
+  const holders = [...traders, ...Array.from({ length: NATIVE_HOLDERS }, (_, rank) => wallet(rank))]
+  const native = size.nativeTokens && nativeAccount(size.nativeTokens, holders)
   for (let rank = 0; rank < size.tokens; rank++) {
-    const account = tokenAccount(rank, runtime.token)
-    if (account !== undefined) alloc[token(rank)] = account
+    const account = native && isNative(rank) ? native : tokenAccount(rank, runtime.token)
+    if (account !== undefined) alloc[token(rank, size)] = account
   }
   // Give the predeploy the nonce 0, because no transaction has created it.
   alloc[WRAPPED_ETHER] = { ...alloc[WRAPPED_ETHER], nonce: '0x0' }
@@ -69,7 +80,7 @@ export function allocOf(size: Size, { runtime }: Bytecode): Alloc {
   // Half of the pools share their code. Each pays out the token of its own rank, unless that one is stale.
   for (let rank = 0; rank < size.pools; rank++) {
     const code = rank % 2 === 1 ? runtime.pool : withSuffix(runtime.pool, rank)
-    const paidOut = isStale(rank) ? WRAPPED_ETHER : token(rank)
+    const paidOut = isStale(rank) ? WRAPPED_ETHER : token(rank, size)
     alloc[pool(rank)] = { ...contract(code), storage: { [pad('0x0')]: pad(paidOut) } }
   }
   return alloc
@@ -95,6 +106,24 @@ function tokenAccount(rank: number, code: Hex): Account | undefined {
     case 'absent':
       return undefined
   }
+}
+
+/** Returns a native token whose holders have approved the router. */
+function nativeAccount(standard: TokenStandard, holders: readonly Hex[]): Account {
+  const amount = 10n ** 24n
+  const shortText = (text: string): Hex =>
+    concat([stringToHex(text, { size: 31 }), numberToHex(2 * text.length, { size: 1 })])
+  const storage = {
+    [slotOf(standard, 'name')]: shortText('Native token'),
+    [slotOf(standard, 'symbol')]: shortText('NAT'),
+    [slotOf(standard, 'decimals')]: wordOf(18n),
+    [slotOf(standard, 'totalSupply')]: wordOf(amount * BigInt(holders.length)),
+  }
+  for (const holder of holders) {
+    storage[slotOf(standard, 'balances', holder)] = wordOf(amount)
+    storage[slotOf(standard, 'allowances', holder, ROUTER)] = wordOf(amount)
+  }
+  return { balance: '0x0', code: MARKER, storage }
 }
 
 function formOf(rank: number): Form {

@@ -51,8 +51,8 @@ export function bodyAt({ method, call, overrides, blockOverrides, tag }: Request
 }
 
 /** Returns a call that transfers a token. */
-export function transfer(rank: number, recipient: Hex, amount: bigint): { to: Hex; data: Hex } {
-  return { to: token(rank), data: encode('transfer', recipient, amount) }
+export function transfer(to: Hex, recipient: Hex, amount: bigint): { to: Hex; data: Hex } {
+  return { to, data: encode('transfer', recipient, amount) }
 }
 
 function callOf(draw: Draw, { creation }: Bytecode): Call {
@@ -64,7 +64,7 @@ function callOf(draw: Draw, { creation }: Bytecode): Call {
     case 'multicall':
     case 'portfolio': {
       const data = encode('balanceOf', wallet(draw.owner))
-      const subcalls = draw.tokens.map((rank) => [token(rank), true, data])
+      const subcalls = draw.tokens.map((rank) => [token(rank, draw), true, data])
       return { to: MULTICALL, data: encode('aggregate3', subcalls) }
     }
     case 'quote':
@@ -87,7 +87,7 @@ function callOf(draw: Draw, { creation }: Bytecode): Call {
 
 /** Calls `balanceOf` in 70 % of the variants, `allowance` in 20 % and `decimals` in 10 %. */
 function readToken(draw: Draw): Call {
-  const to = token(firstToken(draw))
+  const to = firstToken(draw)
   if (draw.variant < 14) return { to, data: encode('balanceOf', wallet(draw.owner)) }
   if (draw.variant < 18) return { to, data: encode('allowance', wallet(draw.owner), ROUTER) }
   return { to, data: encode('decimals') }
@@ -105,7 +105,7 @@ function transactionOf(draw: Draw): Call {
     case 1:
       return transfer(firstToken(draw), recipient, amount)
     case 2:
-      return { to: token(firstToken(draw)), data: encode('approve', ROUTER, amount) }
+      return { to: firstToken(draw), data: encode('approve', ROUTER, amount) }
     case 3:
       return swapToken(draw)
     default:
@@ -121,12 +121,12 @@ function overridesOf(draw: Draw, { runtime }: Bytecode): object {
   const slot = keccak256(concat([pad(sender), pad('0x0')]))
   return {
     [sender]: { balance: '0xffffffffffffffffff' },
-    [token(firstToken(draw))]: { stateDiff: { [slot]: pad('0x5') } },
+    [firstToken(draw)]: { stateDiff: { [slot]: pad('0x5') } },
   }
 }
 
 function swapToken(draw: Draw): Call {
-  return { to: ROUTER, data: encode('swap', token(firstToken(draw)), amountOf(draw), draw.pools.map(pool)) }
+  return { to: ROUTER, data: encode('swap', firstToken(draw), amountOf(draw), draw.pools.map(pool)) }
 }
 
 function swapEther(draw: Draw): Call {
@@ -137,12 +137,13 @@ function usesLens({ variant }: Draw): boolean {
   return variant % 2 === 1
 }
 
-function lensInput({ owner, tokens }: Draw): Hex {
-  return encode('balances', wallet(owner), tokens.map(token))
+function lensInput(draw: Draw): Hex {
+  const tokens = draw.tokens.map((rank) => token(rank, draw))
+  return encode('balances', wallet(draw.owner), tokens)
 }
 
-function firstToken({ tokens }: Draw): number {
-  return tokens[0] as number
+function firstToken(draw: Draw): Hex {
+  return token(draw.tokens[0] as number, draw)
 }
 
 function amountOf({ variant }: Draw): bigint {

@@ -9,6 +9,7 @@ import type { Bed, ModelNode } from './bed.ts'
 import { type Kind, KINDS } from './model.ts'
 import { bodyAt, type Request } from './requests.ts'
 
+/** For a node that has no rhythm of its own. */
 const BLOCK_MS = 2_000
 /** geth and reth both end their search within 1.5 % of the lowest gas limit. */
 const ESTIMATE_TOLERANCE = 0.016
@@ -28,7 +29,7 @@ export interface Exchange {
   readonly block: string | undefined
 }
 
-/** Spreads requests evenly over `seconds`, and mines every two seconds meanwhile. */
+/** Spreads requests evenly over `seconds`, and mines at the node's rhythm meanwhile. */
 export async function sendTraffic(
   { node, cluster }: Bed,
   requests: readonly Request[],
@@ -38,7 +39,7 @@ export async function sendTraffic(
   const startMs = performance.now()
   const endMs = startMs + 1_000 * seconds
   const mineEvenly = async (): Promise<void> => {
-    for (let dueMs = startMs; dueMs < endMs - 1; dueMs += BLOCK_MS) {
+    for (let dueMs = startMs; dueMs < endMs - 1; dueMs += node.blockMs ?? BLOCK_MS) {
       await sleep(Math.max(0, dueMs - performance.now()))
       await node.mine()
     }

@@ -44,7 +44,8 @@ test("an L2's calls and estimates stay off a node of BNB Smart Chain", {
   timeout,
 }, async (t) => {
   await using stack = new AsyncDisposableStack()
-  const model = await openModel(SIZE)
+  const nativeTokens = needs('bsc-jenner').skip === undefined ? 'CAS20' : undefined
+  const model = await openModel({ ...SIZE, nativeTokens })
   const node = await startBscNode(model, stack)
   await checkTraffic(t, await attach(node, { replicas: 2, rules: 'detected' }, stack), model)
 })
