@@ -11,7 +11,7 @@ import type { Prng } from '#base/lib/prng.ts'
 import { toEncodedFrame } from '#master/execute/shared.ts'
 import type { ChainSource } from '#master/chain/chain-source.ts'
 import { noCompression } from '#sim/storage/no-compression.ts'
-import { decodeFrame } from '#cluster/feed/codec/frame.ts'
+import { decodeFrame, flattenFrame } from '#cluster/feed/codec/frame.ts'
 import type { StoreView } from '#store/store-view.ts'
 import type { Prover } from '#master/prove/prover.ts'
 
@@ -43,7 +43,7 @@ export function forgingSource(honest: ChainSource, from: number): ChainSource {
         const attempt = await prover.prove(input, executor)
         if (attempt.kind !== 'proven' || attempt.frame.block.number < from) return attempt
         const forged = withForgedAccount(decodeFrame(attempt.frame.bytes, noCompression))
-        return { kind: 'proven', frame: toEncodedFrame(forged, noCompression) }
+        return { kind: 'proven', frame: toEncodedFrame(flattenFrame(forged), noCompression) }
       },
     }
     forgers.set(prover, forger)

@@ -18,8 +18,9 @@ import { Fault, faultCode } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { type Logger, type ProblemLog, createProblemLog } from '#base/io/logger.ts'
 import type { ExecutionClient } from './client/client.ts'
-import { type ClientHead, fetchHeader, fetchRef } from './client/fetch.ts'
+import { type ClientHead, fetchHeader, fetchRef, fetchRefWithGas } from './client/fetch.ts'
 import { isRefusal } from './client/transient-errors.ts'
+import { fetchAhead, type WantedBlock } from './fetch-ahead.ts'
 import { describeSync } from './profile/probe.ts'
 import type { EncodedFrame, ExecutorClient } from '#master/execute/messages.ts'
 import { ROWS_PER_COMMIT_MAX } from '#store/progress/commit-size.ts'
@@ -39,8 +40,6 @@ const WINDOW_BLOCKS = 128
 const WALK_BLOCKS_MAX = masterLimits.reorgDepthMax.value
 /** How many parent hashes are remembered. That is enough for the longest branch and one that replaces it. */
 const PARENTS_MAX = 2 * WALK_BLOCKS_MAX
-/** How many full blocks are prefetched while one executes. */
-const PREFETCH_BLOCKS_MAX = 8
 /**
  * When the master is more than this many blocks behind, it first takes the blocks that other masters have
  * published from the feed, without executing them. It does the same at a gap.
@@ -80,6 +79,8 @@ export type ProofOutcome = EncodedFrame | 'gap' | 'rejected'
 /** What the walker reads of a fetched block. */
 interface WithHeader {
   readonly header: Header
+  /** The size of what has been fetched, as far as it is known. */
+  readonly bytes?: number
 }
 
 export interface ChainWalkerDeps<Fetched extends WithHeader = WithHeader> {
@@ -247,7 +248,7 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
       const branch = isFar ? await this.#finder.byNumbers(target) : await this.#finder.byParents(target)
       if (typeof branch === 'string') return branch
 
-      if (branch.hashes.length === 1) this.#deps.onProving?.(target)
+      if (branch.blocks.length === 1) this.#deps.onProving?.(target)
       const outcome = await this.#executeOrApply({ ...branch, target }, tryFeed, signal)
       if (outcome === 'appliedFromFeed') continue
       if (outcome !== 'reached') return outcome
@@ -325,7 +326,7 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
 
   /** Executes a branch, unless it has a rejected block whose retry is not due yet. */
   async #executeUnlessRejected(branch: TargetedBranch, signal: AbortSignal): Promise<AdvanceResult> {
-    const rejectedHash = branch.hashes.find((hash) => this.#rejected.has(hash))
+    const rejectedHash = branch.blocks.find(({ hash }) => this.#rejected.has(hash))?.hash
     if (rejectedHash === undefined) return this.#execute(branch, signal)
     if (this.#deps.clock.nowMs() < (this.#rejected.get(rejectedHash)?.dueMs ?? 0)) return 'rejected'
 
@@ -349,8 +350,10 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
     const startNumber = this.#localHead.number
     await this.#undoTo(branch.ancestor)
 
-    const last = branch.hashes.at(-1)
-    for await (const fetched of fetchAhead(this.#deps.fetch, branch.hashes)) {
+    const last = branch.blocks.at(-1)?.hash
+    const bytesOf = (fetched: Fetched | 'gap' | undefined) =>
+      (typeof fetched === 'object' && fetched.bytes) || 0
+    for await (const fetched of fetchAhead(branch.blocks, { fetch: this.#deps.fetch, bytesOf })) {
       signal.throwIfAborted()
       if (fetched === 'gap') return 'gap'
       if (fetched?.header.parentHash !== this.#localHead.hash) return 'left'
@@ -437,15 +440,21 @@ export class ChainWalker<Fetched extends WithHeader = WithHeader> {
 
 type BranchSearchResult = Branch | 'left' | 'tooDeep'
 
-/** A block of the local chain, and the hashes of the node's blocks above it, oldest first. */
+/** A block of the local chain, and the node's blocks above it, oldest first. */
 interface Branch {
   readonly ancestor: BlockRef
-  readonly hashes: readonly BlockHash[]
+  readonly blocks: readonly WantedBlock[]
 }
 
 /** A branch with the node's head. Far behind the node, a branch ends before that head, at a block that may be pruned. */
 interface TargetedBranch extends Branch {
   readonly target: BlockRef
+}
+
+/** What a header tells about its block. */
+interface Link {
+  readonly parent: BlockRef
+  readonly gasUsed: number
 }
 
 /** Finds the branch that connects the local chain to a block of the node. */
@@ -458,7 +467,7 @@ class BranchFinder {
    * The parents of the blocks that `byParents` has fetched since the node's head was last reached. While a
    * branch cannot be followed, each new head on it then costs the node only the new headers.
    */
-  readonly #parents = new Map<BlockHash, BlockRef>()
+  readonly #parents = new Map<BlockHash, Link>()
 
   /** @param head returns the local head */
   constructor(head: () => BlockRef, deps: Pick<ChainWalkerDeps, 'client' | 'executor' | 'log'>) {
@@ -495,18 +504,18 @@ class BranchFinder {
   }
 
   /**
-   * Follows parent hashes from `target`. Returns the common ancestor and the hashes above it, oldest first.
+   * Follows parent hashes from `target`. Returns the common ancestor and the blocks above it, oldest first.
    */
   async byParents(target: BlockRef & Pick<ClientHead, 'parentHash'>): Promise<BranchSearchResult> {
     const own = this.#head()
     // In the usual case, the target is the local head's child, and no call is needed. Its parent hash is
-    // checked again when the block has been fetched.
+    // checked again when the block has been fetched, and the gas of a single block does not matter.
     if (target.parentHash === own.hash) {
       this.#missingBlock.resolved()
-      return { ancestor: own, hashes: [target.hash] }
+      return { ancestor: own, blocks: [{ hash: target.hash, gasUsed: 0 }] }
     }
 
-    const hashes: BlockHash[] = []
+    const blocks: WantedBlock[] = []
     let cursor = target
     while (!(await this.isLocal(cursor))) {
       // Wait for another head if the branch forks below the retained chain, because a restarted node may be
@@ -516,10 +525,10 @@ class BranchFinder {
         this.#deepFork.report({ head: describeBlock(target), own: describeBlock(this.#head()) })
         return 'tooDeep'
       }
-      if (cursor.number === 0 || hashes.length >= WALK_BLOCKS_MAX) throw foreignChain(target, this.#head())
+      if (cursor.number === 0 || blocks.length >= WALK_BLOCKS_MAX) throw foreignChain(target, this.#head())
 
-      const parent = await this.#parentOf(cursor.hash)
-      if (parent === undefined) {
+      const link = await this.#linkOf(cursor.hash)
+      if (link === undefined) {
         this.#missingBlock.report({
           head: describeBlock(target),
           missing: describeBlock(cursor),
@@ -528,29 +537,32 @@ class BranchFinder {
         return 'left'
       }
 
-      hashes.push(cursor.hash)
-      cursor = parent
+      blocks.push({ hash: cursor.hash, gasUsed: link.gasUsed })
+      cursor = link.parent
     }
 
     this.#missingBlock.resolved()
-    return { ancestor: cursor, hashes: hashes.reverse() }
+    return { ancestor: cursor, blocks: blocks.reverse() }
   }
 
-  /** Returns a block's parent, or undefined if the node does not have the block. */
-  async #parentOf(hash: BlockHash): Promise<BlockRef | undefined> {
+  /** Returns a block's parent and gas, or undefined if the node does not have the block. */
+  async #linkOf(hash: BlockHash): Promise<Link | undefined> {
     const known = this.#parents.get(hash)
     if (known !== undefined) return known
 
     const header = await fetchHeader(this.#deps.client, hash)
     if (header === undefined) return undefined
 
-    const parent = { number: header.number - 1, hash: header.parentHash }
+    const link = {
+      parent: { number: header.number - 1, hash: header.parentHash },
+      gasUsed: Number(header.gasUsed),
+    }
     if (this.#parents.size >= PARENTS_MAX) this.#parents.clear()
-    this.#parents.set(hash, parent)
-    return parent
+    this.#parents.set(hash, link)
+    return link
   }
 
-  /** Finds the common ancestor by number, and returns it with the next window of hashes above it. */
+  /** Finds the common ancestor by number, and returns it with the next window of blocks above it. */
   async byNumbers(target: BlockRef): Promise<BranchSearchResult> {
     const { client, executor } = this.#deps
 
@@ -575,11 +587,11 @@ class BranchFinder {
 
     const hash = await executor.request('hashAt', { number: ancestor })
     const numbers = Array.from({ length: WINDOW_BLOCKS }, (_, i) => ancestor + 1 + i)
-    const refs = await Promise.all(numbers.map((number) => fetchRef(client, number)))
+    const refs = await Promise.all(numbers.map((number) => fetchRefWithGas(client, number)))
 
-    const hashes = refs.flatMap((ref) => ref?.hash ?? [])
-    if (hash === undefined || hashes.length < refs.length) return 'left'
-    return { ancestor: { number: ancestor, hash }, hashes }
+    const blocks = refs.filter((ref) => ref !== undefined)
+    if (hash === undefined || blocks.length < refs.length) return 'left'
+    return { ancestor: { number: ancestor, hash }, blocks }
   }
 
   /**
@@ -589,24 +601,6 @@ class BranchFinder {
   onHeadReached(): void {
     this.#parents.clear()
     this.#deepFork.resolved()
-  }
-}
-
-/** Yields blocks in order, prefetching the next few while the caller executes the current one. */
-async function* fetchAhead<T>(
-  fetch: (hash: BlockHash) => Promise<T>,
-  hashes: readonly BlockHash[],
-): AsyncGenerator<T | undefined, void, undefined> {
-  const fetching: Promise<T>[] = []
-  let requested = 0
-
-  for (let i = 0; i < hashes.length; i++) {
-    for (; requested < hashes.length && requested < i + PREFETCH_BLOCKS_MAX; requested++) {
-      const fetched = fetch(hashes[requested] as BlockHash)
-      fetched.catch(() => {}) // rethrown when awaited, or dropped if the branch is abandoned
-      fetching.push(fetched)
-    }
-    yield await fetching.shift()
   }
 }
 

@@ -6,6 +6,7 @@ import { silent } from '#base/io/logger.ts'
 import { createClock } from '#base/io/node/clock/clock.ts'
 import { toHex } from '#base/lib/bytes.ts'
 import { ChainNotifications } from '#master/client/chain-notifications.ts'
+import { unpackAccounts } from '#master/client/decode-notification.ts'
 import { decodeOutcome, type OutcomeAccount } from '#master/client/fetch-outcome.ts'
 import { createSocketClient } from '#service/runtime/client-address.ts'
 import { BaseReplay } from '#test/e2e/execution-clients/base-replay.ts'
@@ -29,7 +30,7 @@ test("each notification of Base's node has its block's outcome, with all new cod
     const header = headerFromJson(replay.head)
     const notified = await waitFor(`the notification of block ${header.number}`, WAIT_MS, async () => {
       const found = await notifications.accountsOf(header)
-      return typeof found === 'string' ? undefined : found
+      return typeof found === 'string' ? undefined : unpackAccounts(found)
     })
 
     const outcome = replay.recorded({ method: 'reth_getBlockExecutionOutcome', params: [replay.head.hash] })

@@ -13,6 +13,7 @@ import { deriveBlock } from '#ethereum/evm/block/derive-block.ts'
 import { fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
 import { createClock } from '#base/io/node/clock/clock.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
+import { packAccounts } from '#master/client/decode-notification.ts'
 import { decodeOutcome } from '#master/client/fetch-outcome.ts'
 import { splitOutcome } from '#master/client/split-outcome.ts'
 import { createClaimSources } from '#master/prove/changes/claim-sources.ts'
@@ -34,7 +35,9 @@ test(
     } as ExecutionClient
     const notified = notifiedOutcomes(reth)
     const { outcome, notification } = createClaimSources(client, {
-      notifications: { accountsOf: async ({ stateRoot }) => decodeOutcome(notified.get(toHex(stateRoot))) },
+      notifications: {
+        accountsOf: async ({ stateRoot }) => packAccounts(decodeOutcome(notified.get(toHex(stateRoot)))),
+      },
       clock: createClock(),
       profile: { now: () => ({ witness: { kind: 'offered', method: 'debug_executionWitness' } }) },
     })

@@ -16,7 +16,7 @@ import { Fault } from '#base/lib/fault.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchBlockWithoutRules } from '#master/client/fetch-without-rules.ts'
 import { createTestHandler } from '#replica/testing/test-handler.ts'
-import type { OpaqueBlock } from '#ethereum/rpc/client/fetch-opaque-block.ts'
+import { frameOfFlat } from '#ethereum/chain/block/flat-block.ts'
 import { openStore } from '#store/open-store.ts'
 import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
@@ -78,12 +78,11 @@ export async function readClientBlock(ask: Ask, number: number): Promise<ClientB
   return { block, receipts, header, raw, rawReceipts } as ClientBlock
 }
 
-export async function fetchFrom(results: ClientBlock): Promise<OpaqueBlock> {
+export async function fetchFrom(results: ClientBlock) {
   const deps = { profile: { rawBlocks: 'hash', rawReceipts: 'number' } as const, clock: createVirtualClock() }
-  return (
-    (await fetchBlockWithoutRules(clientOf(results), results.block['hash'] as BlockHash, deps)) ??
-    assert.fail('no block')
-  )
+  const found = await fetchBlockWithoutRules(clientOf(results), results.block['hash'] as BlockHash, deps)
+  assert.ok(found, 'no block')
+  return { frame: frameOfFlat(found.block), ignored: found.ignored }
 }
 
 /** Encodes a frame, and checks it as a replica with `--verify strict` does. */

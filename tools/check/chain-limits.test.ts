@@ -29,7 +29,7 @@ const ON_CHAIN_DATA = {
   'struct logs from a node': 'nodeTraceBytesMax',
   'section of a frame': 'section:SECTION_BYTES_MAX client-json:BYTES_MAX',
   'one transaction or receipt': 'instance:INPUT_BYTES_MAX',
-  'trie difference of a block without rules': 'diff-states:LIMITS',
+  'trie difference of a block without rules': 'diff-states:DIFF_LIMITS',
   'forwarded transaction or receipt by hash': 'response:COLLECTED_BYTES_MAX',
   'notifications that wait': 'queuedNotificationsBytesMax unsentMessagesBytesMax',
   reorg: 'reorgDepthMax',
@@ -46,7 +46,7 @@ const OTHERS = {
     gethTraceFilterBlocksMax gethTraceFilterTracesMax gethTracedCallsMax nodeSimulatedBlocksMax
     nodeSimulatedEntriesMax nodeOverridesMax nodeOverrideDepthMax nodeAuthorizationsMax nodeBlobsMax
     exchange:REQUEST_BYTES_MAX settings:BATCH_RESPONSE_BYTES_MAX`,
-  queues: `prefetchedWitnessesMax prefetchedWitnessBytesMax
+  queues: `prefetchedWitnessesMax prefetchedWitnessBytesMax fetch-ahead:AHEAD_MAX chain-notifications:KEPT_MAX
     heldBytesMax unreadBytesMax stalledBytesMax clientCallsQueuedMax
     recentPendingTransactionsMax backlogBytesMax receivedMessagesBytesMax largeBodiesBytesMax
     callerLargeBodiesBytesMax subscriptionBytes computeQueueBytesMax

@@ -5,6 +5,7 @@ import { openScope } from '#base/lib/scope.ts'
 import { createZstd } from '#base/io/node/compress/zstd.ts'
 import { freeDiskBytes } from '#base/io/node/disk/free-space.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
+import { frameOfFlat } from '#ethereum/chain/block/flat-block.ts'
 import { fetchBlockWithoutRules } from '#master/client/fetch-without-rules.ts'
 import { fetchHeaderAt, fetchRef } from '#master/client/fetch.ts'
 import type { Finding } from '#master/profile/findings.ts'
@@ -54,7 +55,8 @@ export async function checkSizing(
         return wanted === undefined ? undefined : fetchHeaderAt(client, wanted)
       }),
     async contents({ hash }) {
-      const { frame } = (await inTime(() => fetchBlockWithoutRules(client, hash, { profile, clock }))) ?? {}
+      const found = await inTime(() => fetchBlockWithoutRules(client, hash, { profile, clock }))
+      const frame = found && frameOfFlat(found.block)
       // Under rules, a block is stored without the node's own JSON fields.
       return frame && hasRules ? { block: frame.block, receipts: frame.receipts } : frame
     },

@@ -142,6 +142,7 @@ export async function identifyChain(
     store,
     isFarBehind,
     prefetcher: given.prefetcher,
+    workers: given.workers,
     peer: sharedPeer,
     readReplicaTrie: given.readReplicaTrie,
     healingFirst,

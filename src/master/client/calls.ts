@@ -28,15 +28,24 @@ export type RpcOutcome =
     }
   | { readonly error: RpcError }
 
+/** `unparsed` lets a large result be an `UnparsedResponse`, so that another thread can parse it. */
+export type ResultForm = 'unparsed'
+
 export interface CallTracker {
   /**
    * Sends a call and resolves with its result or JSON-RPC error.
    *
-   * @param batchCalls if set, the call is sent in a batch of this size, to test the node's limit on batches.
+   * @param options.batchCalls if set, the call is sent in a batch of this size, to test the node's limit on batches.
    * The batch is padded with notifications, which get no response.
    * @throws Fault master/client-timeout, master/client-busy, or the error from `send` or `failAll`
    */
-  request(method: string, params: readonly unknown[], batchCalls?: number): Promise<RpcOutcome>
+  request(
+    method: string,
+    params: readonly unknown[],
+    options?: { readonly batchCalls?: number; readonly form?: ResultForm | undefined },
+  ): Promise<RpcOutcome>
+  /** Returns whether the call with this ID is in flight, and accepts an unparsed result. */
+  wantsUnparsed(id: number): boolean
   /** Handles one raw response. Pass `id` if the transport knows which call it belongs to. */
   receive(text: string, id?: number): void
   /** Like `receive`, for a response that is already parsed. */
@@ -46,6 +55,7 @@ export interface CallTracker {
 }
 
 interface Pending {
+  readonly form: ResultForm | undefined
   settle(outcome: RpcOutcome): void
   fail(fault: unknown): void
 }
@@ -88,7 +98,7 @@ export function createCallTracker(
   }
 
   return {
-    async request(method, params, batchCalls) {
+    async request(method, params, { batchCalls, form } = {}) {
       if (semaphore.waiting >= CALLS_QUEUED_MAX)
         throw new Fault('master/client-busy', `${CALLS_QUEUED_MAX} calls are already queued for the node`)
       await semaphore.acquire()
@@ -96,7 +106,7 @@ export function createCallTracker(
       // Register the call, and start its timeout.
       const id = ++lastId
       const { promise, resolve, reject } = Promise.withResolvers<RpcOutcome>()
-      pending.set(id, { settle: resolve, fail: reject })
+      pending.set(id, { form, settle: resolve, fail: reject })
       const onTimeout = (): void =>
         reject(
           new Fault('master/client-timeout', `the node did not respond to ${method} within ${timeoutMs} ms`, {
@@ -117,6 +127,8 @@ export function createCallTracker(
         semaphore.release()
       }
     },
+
+    wantsUnparsed: (id) => pending.get(id)?.form === 'unparsed',
 
     receive(text, id) {
       if (pacer === undefined) settle(text, id)

@@ -8,6 +8,7 @@ import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { bigintTo, fromHex, toHex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { ChainNotifications } from './chain-notifications.ts'
+import { unpackAccounts } from './decode-notification.ts'
 import '#test/support/wasm.ts'
 
 const HEAD = 10
@@ -162,7 +163,7 @@ test('new code is decoded in the form of each reth, and left to eth_getCode in a
     const accounts = await notifications.accountsOf(header)
     assert.ok(typeof accounts !== 'string', JSON.stringify(json))
     assert.deepEqual(
-      accounts.map(({ claim, needsCode }) => [claim.code && toHex(claim.code), needsCode]),
+      unpackAccounts(accounts).map(({ claim, needsCode }) => [claim.code && toHex(claim.code), needsCode]),
       [isKnown ? [code, false] : [undefined, true]],
       JSON.stringify(json),
     )
@@ -171,16 +172,18 @@ test('new code is decoded in the form of each reth, and left to eth_getCode in a
 })
 
 test('a notification that cannot be decoded is logged with the reason, once until one can be', async () => {
-  const { node, warnings, ask } = open()
+  const { clock, node, warnings, ask } = open()
   await ask(headerOf(HEAD))
 
   node.notify(notificationWith({ info: 'unknown' }, 'Commit', [headerOf(11)]))
   node.notify(notificationWith({ info: 'unknown' }, 'Commit', [headerOf(12)]))
+  await clock.advance(0)
   assert.equal(warnings.length, 1)
   assert.match(String(warnings[0]), /info must be an object/)
 
   node.notify(notificationOf('Commit', headerOf(13)))
   node.notify(undefined)
+  await clock.advance(0)
   assert.equal(warnings.length, 2)
 })
 
@@ -201,7 +204,7 @@ test('a subscription is renewed after a minute without a usable notification, an
 })
 
 test('new code counts against the limit of the cache', async () => {
-  const { node, ask } = open()
+  const { clock, node, ask } = open()
   await ask(headerOf(HEAD))
 
   // Send 100 blocks that each deploy 1 MB.
@@ -209,6 +212,7 @@ test('new code counts against the limit of the cache', async () => {
   const account = accountWith(code, toHex(code))
   for (let number = HEAD + 1; number <= HEAD + 100; number++)
     node.notify(notificationWith(account, 'Commit', [headerOf(number)]))
+  await clock.advance(0)
 
   assert.equal((await ask(headerOf(HEAD + 1))).isFound, false)
   assert.equal((await ask(headerOf(HEAD + 100))).isFound, true)

@@ -1,7 +1,7 @@
 /**
  * Receives reth's chain notifications (`reth_subscribeChainNotifications`). They carry the *execution
  * outcome* of each block that the node imports: the accounts and slots that it has written. The node thus
- * need not execute the block again to report its changes. This file decodes them, but does not verify them.
+ * need not execute the block again to report its changes. Workers decode the large ones. Nothing here verifies them.
  *
  * Notifications use a dedicated connection, because a single one can be megabytes long. The connection opens
  * when a block's changes are first needed, and closes when none have been needed for a while, so the node
@@ -9,17 +9,24 @@
  * again.
  */
 import { LRUCache } from 'lru-cache'
-import { jsonFixed, jsonHash, jsonNumber, jsonObject } from '#ethereum/chain/codec/json-fields.ts'
-import type { Header } from '#ethereum/chain/header/header.ts'
+import { withinLimits } from '#ethereum/rpc/client/large-responses.ts'
+import { UNPARSED_BYTES_MIN } from '#ethereum/rpc/client/unparsed-response.ts'
 import type { Clock, Timer } from '#base/io/clock.ts'
 import { createProblemLog, type Logger, type ProblemLog } from '#base/io/logger.ts'
+import type { MessageSink } from '#base/io/net/http.ts'
+import { inlineWorkers, type Workers } from '#base/io/workers.ts'
 import type { WebSocketClient, WebSocketConnection } from '#base/io/net/web-socket.ts'
-import { toHex } from '#base/lib/bytes.ts'
+import { sizeOf, toHex } from '#base/lib/bytes.ts'
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import { CONNECT_TIMEOUT_MS, RESPONSE_BYTES_MAX } from '#master/client-limits.ts'
 import { parseMessage } from './calls.ts'
-import { decodeOutcome, type OutcomeAccount } from './fetch-outcome.ts'
-import { splitOutcome } from './split-outcome.ts'
+import {
+  decodeNotification,
+  NOTIFICATION_TASKS,
+  type NotifiedAccounts,
+  type NotifiedBlock,
+  type NotifiedHeader,
+} from './decode-notification.ts'
 
 const METHOD = 'reth_subscribeChainNotifications'
 /** The JSON-RPC ids of the two calls on the connection. */
@@ -36,34 +43,31 @@ const IDLE_MS = 60_000
  */
 const RETRY_MS = { lost: 1_000, refused: 60_000 }
 /**
- * The cache's limits: how many blocks it keeps for a master that is behind its node, and their total of
- * accounts and slots.
+ * The cache's limits, for a master that is behind its node. The blocks are 14 minutes of Base's, and the bytes hold
+ * about 900,000 accounts and slots.
  */
-const KEPT_MAX = { blocks: 256, changes: 250_000 }
-/** New code counts as one change for each this many bytes, which is about the memory that a slot takes. */
-const CODE_BYTES_PER_CHANGE = 256
-
-/**
- * The fields by which a notification is matched to its block, since a notification lacks the block's hash.
- */
-type NotifiedHeader = Pick<Header, 'number' | 'parentHash' | 'stateRoot'>
+const KEPT_MAX = { blocks: 4_096, bytes: 64 * 2 ** 20 }
+/** Notifications are dropped while this many bytes of them wait for a worker. Another source then proves their blocks. */
+const UNDECODED_BYTES_MAX = 2 * RESPONSE_BYTES_MAX
 
 export interface NotificationDeps {
   readonly clock: Clock
   readonly log: Logger
   readonly webSocket: WebSocketClient
+  readonly workers?: Workers<typeof NOTIFICATION_TASKS> | undefined
 }
 
 /** The chain notifications of one node. */
 export class ChainNotifications {
   readonly #url: string
   readonly #deps: NotificationDeps
+  readonly #workers: Workers<typeof NOTIFICATION_TASKS>
   readonly #undecodable: ProblemLog
 
-  readonly #blocks = new LRUCache<string, readonly OutcomeAccount[]>({
+  readonly #blocks = new LRUCache<string, NotifiedAccounts>({
     max: KEPT_MAX.blocks,
-    maxSize: KEPT_MAX.changes,
-    sizeCalculation: (accounts) => accounts.reduce((sum, { claim }) => sum + changesIn(claim), 1),
+    maxSize: KEPT_MAX.bytes,
+    sizeCalculation: ({ complete, lacking }) => complete.length + (lacking?.length ?? 0),
   })
 
   /** The latest attempt to subscribe. It resolves with the reason if it has failed. */
@@ -81,10 +85,16 @@ export class ChainNotifications {
   #changed = Promise.withResolvers<void>()
   #isClosed = false
 
+  /** Resolves once all notifications that have arrived are in the cache. */
+  #decoded: Promise<void> = Promise.resolve()
+  /** The size of the large ones among them that are not decoded yet. */
+  #undecodedBytes = 0
+
   /** @param url the node's URL, as in `--client` */
   constructor(url: string, deps: NotificationDeps) {
     this.#url = url.replace(/^http/, 'ws')
     this.#deps = deps
+    this.#workers = deps.workers ?? inlineWorkers(NOTIFICATION_TASKS)
     this.#undecodable = createProblemLog(deps.log, {
       message:
         'cannot decode a chain notification, so the node must execute its block again; upgrade drover if this continues',
@@ -116,7 +126,7 @@ export class ChainNotifications {
   }
 
   /** Returns the accounts that a block has written, or the reason why no notification has them. */
-  async accountsOf(header: NotifiedHeader): Promise<readonly OutcomeAccount[] | string> {
+  async accountsOf(header: NotifiedHeader): Promise<NotifiedAccounts | string> {
     const refusal = await this.subscribe()
     const key = keyOf(header)
 
@@ -125,6 +135,9 @@ export class ChainNotifications {
     const timer = this.#deps.clock.after(WAIT_MS, () => this.#advance(Number.POSITIVE_INFINITY))
     while (header.number > this.#newest && !this.#blocks.has(key)) await this.#changed.promise
     timer.cancel()
+
+    // Also wait for the notifications that have arrived, however long it takes to decode them.
+    if (!this.#blocks.has(key)) await this.#decoded
 
     return this.#blocks.get(key) ?? refusal ?? 'the node has sent none for this block'
   }
@@ -139,7 +152,7 @@ export class ChainNotifications {
   async #connect(): Promise<string | undefined> {
     const { webSocket } = this.#deps
     try {
-      const limits = { timeoutMs: CONNECT_TIMEOUT_MS, messageBytesMax: RESPONSE_BYTES_MAX }
+      const limits = { timeoutMs: CONNECT_TIMEOUT_MS, messageBytesMax: UNPARSED_BYTES_MIN }
       const connection = await webSocket.connect(this.#url, limits)
       this.#connection = connection
 
@@ -170,41 +183,66 @@ export class ChainNotifications {
       if (this.#connection === connection) this.#disconnect(RETRY_MS.lost)
       resolve(`the connection has ended: ${messageOf(cause)}`)
     })
-    connection.onMessage((text) => {
+    const onText = (text: string): void => {
       const { id, result, error, params } = parseMessage(text) ?? {}
       if (error) return resolve(`the node rejected ${METHOD}: ${error.message}`)
       if (id === SUBSCRIBE_ID) return send(HEAD_ID, 'eth_blockNumber')
-      if (id !== HEAD_ID) return this.#receive(params?.result)
+      if (id !== HEAD_ID) return this.#receive(async () => decodeNotification(params?.result))
 
       this.#advance(Number(result))
       resolve(undefined)
-    })
+    }
+    connection.onMessage(onText, undefined, () => this.#readLarge())
 
     send(SUBSCRIBE_ID, METHOD)
     return promise.finally(() => timer.cancel())
   }
 
-  /** Caches the outcomes in a notification, and wakes the waiting requests. A malformed one is logged, and ends all waits. */
-  #receive(notification: unknown): void {
-    try {
-      const { Commit, Reorg } = jsonObject(notification, 'a notification')
-      const chain = jsonObject(jsonObject(Commit ?? Reorg, 'a notification')['new'], 'new')
-      const headers = Object.values(jsonObject(chain['blocks'], 'blocks')).map(headerOf)
+  /** Returns the sink for a large message, which can only be a notification. A worker parses it. */
+  #readLarge(): MessageSink {
+    const pieces: Uint8Array[] = []
+    const end = (): void => {
+      if (this.#undecodedBytes > UNDECODED_BYTES_MAX) return this.#advance(Number.POSITIVE_INFINITY)
 
-      // A reorg to an ancestor has no new block.
-      const newest = headers.at(-1)
-      if (newest === undefined) return
-
-      const outcomes = splitOutcome(chain['execution_outcome'], headers.length)
-      for (const [i, header] of headers.entries()) this.#blocks.set(keyOf(header), decodeOutcome(outcomes[i]))
-
-      this.#advance(newest.number)
-      this.#undecodable.resolved()
-    } catch (error) {
-      if (!(error instanceof Fault)) throw error
-      this.#undecodable.report({ reason: error.message })
-      this.#advance(Number.POSITIVE_INFINITY)
+      const bytes = sizeOf(pieces)
+      this.#undecodedBytes += bytes
+      this.#workers.useThreads()
+      this.#receive(() =>
+        this.#workers.run('parseNotification', pieces).finally(() => (this.#undecodedBytes -= bytes)),
+      )
     }
+    return withinLimits(
+      { responseBytesMax: RESPONSE_BYTES_MAX },
+      { write: (piece) => void pieces.push(piece), end },
+    )
+  }
+
+  /**
+   * Starts to decode a notification. In the order of arrival, it then caches its outcomes and wakes the waiting requests. A
+   * malformed one is logged, and ends all waits.
+   */
+  #receive(decode: () => Promise<readonly NotifiedBlock[]>): void {
+    const connection = this.#connection
+    const outcome = decode().catch((error: unknown) => {
+      if (error instanceof Fault) return error
+      throw error
+    })
+
+    this.#decoded = Promise.all([outcome, this.#decoded]).then(([blocks]) => {
+      if (this.#isClosed) return
+      if (blocks instanceof Fault) {
+        this.#undecodable.report({ reason: blocks.message })
+        return this.#advance(Number.POSITIVE_INFINITY)
+      }
+
+      const newest = blocks.at(-1)?.header.number
+      if (newest === undefined) return
+      for (const { header, accounts } of blocks) this.#blocks.set(keyOf(header), accounts)
+
+      // Let no block wait for a connection that has ended meanwhile.
+      this.#advance(this.#connection === connection ? newest : this.#newest)
+      this.#undecodable.resolved()
+    })
   }
 
   /** Sets `#newest`, and wakes the requests that wait for a notification. */
@@ -222,22 +260,6 @@ export class ChainNotifications {
 
     this.#retryAtMs = this.#deps.clock.nowMs() + pauseMs
     this.#advance(Number.POSITIVE_INFINITY)
-  }
-}
-
-/** Returns the size of a claim in the cache. */
-function changesIn({ slots, code }: OutcomeAccount['claim']): number {
-  return 1 + slots.size + Math.ceil((code?.length ?? 0) / CODE_BYTES_PER_CHANGE)
-}
-
-/** Decodes the header in the JSON of reth's `RecoveredBlock`. */
-function headerOf(recovered: unknown): NotifiedHeader {
-  const { header: sealed } = jsonObject(jsonObject(recovered, 'a block')['block'], 'block')
-  const header = jsonObject(jsonObject(sealed, 'a header')['header'], 'header')
-  return {
-    number: jsonNumber(header['number'], 'number'),
-    parentHash: jsonHash(header['parentHash'], 'parentHash') as Header['parentHash'],
-    stateRoot: jsonFixed(header['stateRoot'], 32, 'stateRoot'),
   }
 }
 

@@ -22,18 +22,16 @@ import {
   type CallTracker,
   createCallTracker,
   isResponseTooLarge,
+  type ResultForm,
   type RpcOutcome,
   parseNotification,
   rejectionFault,
 } from './calls.ts'
 import { isRefusedPoll, pollHeads } from './poll-heads.ts'
+import { readLargeMessage } from './large-messages.ts'
 import { assertIpcMethod } from './ipc-allowlist.ts'
-import {
-  parseInPieces,
-  type SizeLimits,
-  STREAMED_BYTES_MIN,
-  withinLimits,
-} from '#ethereum/rpc/client/large-responses.ts'
+import { type SizeLimits, STREAMED_BYTES_MIN } from '#ethereum/rpc/client/large-responses.ts'
+import { UNPARSED_BYTES_MIN } from '#ethereum/rpc/client/unparsed-response.ts'
 
 /** Called when the head may have changed. `announced` is the new head's hash, if the node sent it. */
 type OnHead = (announced?: string) => void
@@ -45,9 +43,9 @@ export interface ExecutionClient {
    * @throws Fault master/client-lost, master/client-timeout, master/client-busy, or master/client-error if
    *   the node responds with a JSON-RPC error
    */
-  call(method: string, params: readonly unknown[]): Promise<unknown>
+  call(method: string, params: readonly unknown[], form?: ResultForm): Promise<unknown>
   /** Like `call`, but returns a JSON-RPC error instead of throwing it, as forwarded calls require. */
-  request(method: string, params: readonly unknown[]): Promise<RpcOutcome>
+  request(method: string, params: readonly unknown[], form?: ResultForm): Promise<RpcOutcome>
   /**
    * Sends a batch of `calls` calls to a method without parameters, and returns the outcome of the first. Resolves to
    * undefined over IPC, where nodes do not limit batches.
@@ -98,8 +96,8 @@ export function createExecutionClient(options: ClientOptions, deps: ExecutionCli
 
   // Return a plain object, because wrappers spread it to copy the methods that they do not change.
   return {
-    call: (method, params) => client.call(method, params),
-    request: (method, params) => client.request(method, params),
+    call: (method, params, form) => client.call(method, params, form),
+    request: (method, params, form) => client.request(method, params, form),
     requestBatch: (method, calls) => client.requestBatch(method, calls),
     connected: () => client.connected(),
     disconnectReason: () => client.disconnectReason(),
@@ -151,8 +149,10 @@ class ReconnectingClient implements ExecutionClient {
 
     this.#calls = createCallTracker(options, deps.clock, async (text, id) => {
       if (this.#overHttp) {
-        const response = await post(deps.http, { ...options, overflow: this.#overflow(id) }, text)
-        this.#calls.receive(response, id)
+        const onText = (response: string): void => this.#calls.receive(response, id)
+        const overflow = this.#overflow(onText, id)
+        const bufferedBytesMax = this.#calls.wantsUnparsed(id) ? UNPARSED_BYTES_MIN : undefined
+        onText(await post(deps.http, { ...options, overflow, bufferedBytesMax }, text))
         return
       }
 
@@ -161,19 +161,19 @@ class ReconnectingClient implements ExecutionClient {
     })
   }
 
-  async call(method: string, params: readonly unknown[]): Promise<unknown> {
-    const outcome = await this.request(method, params)
+  async call(method: string, params: readonly unknown[], form?: ResultForm): Promise<unknown> {
+    const outcome = await this.request(method, params, form)
     if ('result' in outcome) return outcome.result
     throw rejectionFault(method, outcome.error)
   }
 
-  async request(method: string, params: readonly unknown[]): Promise<RpcOutcome> {
+  async request(method: string, params: readonly unknown[], form?: ResultForm): Promise<RpcOutcome> {
     if (this.#overIpc) assertIpcMethod(method)
-    return this.#calls.request(method, params)
+    return this.#calls.request(method, params, { form })
   }
 
   async requestBatch(method: string, calls: number): Promise<RpcOutcome | undefined> {
-    return this.#overIpc ? undefined : this.#calls.request(method, [], calls)
+    return this.#overIpc ? undefined : this.#calls.request(method, [], { batchCalls: calls })
   }
 
   connected(): boolean {
@@ -194,22 +194,19 @@ class ReconnectingClient implements ExecutionClient {
     return redial(connect, { ...this.#deps, onFailure: ({ message }) => this.#onLost(message) }, signal)
   }
 
-  /**
-   * Returns the handler of responses that are too large for the buffer, such as a witness, a block or its
-   * receipts. It parses them as they arrive.
-   */
-  #overflow(id?: number): Overflow | undefined {
+  /** Returns the handler of large responses, such as a witness, a block or its receipts. */
+  #overflow(onText: (text: string) => void, id?: number): Overflow | undefined {
     const { sizeLimits } = this.#options
-    const accept = (response: unknown): void => this.#calls.accept(response, id)
-    return sizeLimits && (() => withinLimits(sizeLimits, parseInPieces(accept)))
+    return sizeLimits && (() => readLargeMessage({ calls: this.#calls, onText, sizeLimits, id }))
   }
 
   /** Subscribes to heads over WebSocket or IPC. Runs until the connection ends. */
   async #subscribeHeads(onHead: OnHead, signal: AbortSignal): Promise<void> {
+    const readsLargeMessages = !this.#overHttp && this.#options.sizeLimits !== undefined
     const connection = await this.#deps.webSocket
       .connect(this.#headsUrl, {
         timeoutMs: limits.CONNECT_TIMEOUT_MS,
-        messageBytesMax: limits.RESPONSE_BYTES_MAX,
+        messageBytesMax: readsLargeMessages ? UNPARSED_BYTES_MIN : limits.RESPONSE_BYTES_MAX,
       })
       .finally(() => (this.#oversized = undefined))
 
@@ -227,7 +224,7 @@ class ReconnectingClient implements ExecutionClient {
         url: this.#redactedHeadsUrl,
         onHead,
         onSubscribed,
-        overflow: this.#overHttp ? undefined : this.#overflow(),
+        overflow: readsLargeMessages ? this.#overflow((text) => calls.receive(text)) : undefined,
         signal,
       })
     } catch (error) {
@@ -414,6 +411,8 @@ export async function post(
     readonly signal?: AbortSignal
     readonly throttle?: Throttle
     readonly overflow?: Overflow | undefined
+    /** The size above which a successful response goes to `overflow`. */
+    readonly bufferedBytesMax?: number | undefined
   },
   text: string,
 ): Promise<string> {
@@ -422,7 +421,9 @@ export async function post(
     headers: { 'content-type': 'application/json' },
     body: text,
     timeoutMs: options.timeoutMs,
-    responseBytesMax: options.overflow ? STREAMED_BYTES_MIN : limits.RESPONSE_BYTES_MAX,
+    responseBytesMax: options.overflow
+      ? (options.bufferedBytesMax ?? STREAMED_BYTES_MIN)
+      : limits.RESPONSE_BYTES_MAX,
     signal: options.signal,
     throttle: options.throttle,
     overflow: options.overflow,

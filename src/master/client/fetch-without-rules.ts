@@ -3,12 +3,18 @@
  * execute it correctly.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
-import type { Clock } from '#base/io/clock.ts'
+import { TimeSlices } from '#base/io/time-slices.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { badResponse } from '#master/decode-response.ts'
-import { fetchOpaqueBlock, type OpaqueBlock } from '#ethereum/rpc/client/fetch-opaque-block.ts'
+import {
+  fetchOpaqueBlock,
+  type OpaqueBlock,
+  type OpaqueBlockDeps,
+} from '#ethereum/rpc/client/fetch-opaque-block.ts'
+import { splitList } from '#ethereum/rpc/client/unparsed-response.ts'
 import type { ExecutionClient } from './client.ts'
 import { fetchOptional } from './fetch.ts'
+import { unparsedClient } from './unparsed-client.ts'
 
 /**
  * How a node's `debug_getRawBlock` or `debug_getRawReceipts` selects its block. `none` means that the node
@@ -24,11 +30,14 @@ type Selector = 'hash' | 'number' | 'none'
  * ExecutionClient.call
  */
 export async function fetchBlockWithoutRules(
-  client: ExecutionClient,
+  connection: ExecutionClient,
   hash: BlockHash,
-  deps: { readonly profile: Readonly<Record<'rawBlocks' | 'rawReceipts', Selector>>; readonly clock: Clock },
+  deps: Omit<OpaqueBlockDeps, 'call'> & {
+    readonly profile: Readonly<Record<'rawBlocks' | 'rawReceipts', Selector>>
+  },
 ): Promise<OpaqueBlock | undefined> {
-  const { profile, clock } = deps
+  const { profile, clock, workers } = deps
+  const client = unparsedClient(connection, () => workers?.useThreads())
   const block = client.call('eth_getBlockByHash', [hash, true])
   const selectors: Readonly<Record<string, Selector>> = {
     debug_getRawBlock: profile.rawBlocks,
@@ -50,12 +59,13 @@ export async function fetchBlockWithoutRules(
 
     // Select the block by number. If the node returns one of another branch, the check of the roots detects
     // it.
-    const number = ((await block) as { readonly number?: unknown } | null)?.number
+    const { rest } = await splitList(await block, 'transactions', new TimeSlices(clock))
+    const number = (rest as { readonly number?: unknown } | null)?.number
     return number && fetchOptional(client, method, [number])
   }
 
   try {
-    return await fetchOpaqueBlock(hash, { call, clock })
+    return await fetchOpaqueBlock(hash, { call, clock, workers })
   } catch (error) {
     throw error instanceof Fault && error.code.startsWith('chain/') ? badResponse(hash, error) : error
   }

@@ -142,7 +142,7 @@ function headerIn(item: RlpItem): Header {
 
 /** Calls a method that the node may lack. Returns undefined if it responds with an error. */
 export async function fetchOptional(
-  client: ExecutionClient,
+  client: Pick<ExecutionClient, 'request'>,
   method: string,
   params: readonly unknown[],
 ): Promise<unknown> {
@@ -155,10 +155,23 @@ export async function fetchOptional(
  * `finalized` before the first finality or on a dev chain.
  */
 export async function fetchRef(client: ExecutionClient, tag: string | number): Promise<BlockRef | undefined> {
+  const found = await fetchRefWithGas(client, tag)
+  return found && { number: found.number, hash: found.hash }
+}
+
+/** Like `fetchRef`, but also returns the gas that the block has used, or 0 if the node does not report it. */
+export async function fetchRefWithGas(
+  client: ExecutionClient,
+  tag: string | number,
+): Promise<(BlockRef & { readonly gasUsed: number }) | undefined> {
   const selector = typeof tag === 'number' ? `0x${tag.toString(16)}` : tag
   const outcome = await client.request('eth_getBlockByNumber', [selector, false])
   if ('error' in outcome || outcome.result === null) return undefined
-  return decodeResponse(selector, () => refIn(jsonObject(outcome.result, 'block')))
+
+  return decodeResponse(selector, () => {
+    const json = jsonObject(outcome.result, 'block')
+    return { ...refIn(json), gasUsed: Number(json['gasUsed']) || 0 }
+  })
 }
 
 function refIn(json: ReturnType<typeof jsonObject>): BlockRef {

@@ -26,10 +26,10 @@ const GATEWAY_TIMEOUT = 504
  * if the node stays overloaded. Forwarded calls do not use it, because the gateway retries them on another node.
  */
 export function retryingClient(client: ExecutionClient, clock: Clock): ExecutionClient {
-  const request: ExecutionClient['request'] = async (method, params) => {
+  const request: ExecutionClient['request'] = async (method, params, form) => {
     for (let attempt = 0; ; attempt++) {
       try {
-        const outcome = await requestThroughProxy(client, method, params)
+        const outcome = await requestThroughProxy(client, method, () => client.request(method, params, form))
         if ('error' in outcome && isOverloaded(outcome.error)) throw rejectionFault(method, outcome.error)
         return outcome
       } catch (error) {
@@ -43,8 +43,8 @@ export function retryingClient(client: ExecutionClient, clock: Clock): Execution
   return {
     ...client,
     request,
-    async call(method, params) {
-      const outcome = await request(method, params)
+    async call(method, params, form) {
+      const outcome = await request(method, params, form)
       if ('error' in outcome) throw rejectionFault(method, outcome.error)
       return outcome.result
     },
@@ -58,11 +58,11 @@ export function retryingClient(client: ExecutionClient, clock: Clock): Execution
 async function requestThroughProxy(
   client: ExecutionClient,
   method: string,
-  params: readonly unknown[],
+  send: () => Promise<RpcOutcome>,
 ): Promise<RpcOutcome> {
   for (let attempts = 1; ; attempts++) {
     try {
-      return await client.request(method, params)
+      return await send()
     } catch (error) {
       const status = faultCode(error) === 'master/client-lost' && (error as Fault).detail['status']
       if (typeof status !== 'number') throw error

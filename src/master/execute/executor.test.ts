@@ -20,7 +20,7 @@ import { openStore } from '#store/open-store.ts'
 import type { StoreView } from '#store/store-view.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import { decodeFrame, encodeFrame, frameDigestOf } from '#cluster/feed/codec/frame.ts'
+import { decodeFrame, encodeFrame, flattenFrame, frameDigestOf } from '#cluster/feed/codec/frame.ts'
 import type { ChannelMessage } from '#base/io/channel.ts'
 import {
   type EncodedFrame,
@@ -156,7 +156,9 @@ test('the executor rejects a block whose execution throws, and accepts it once i
     rejection: { field: 'execution' },
   })
   const executed = await frameOf(reference, one)
-  assert.deepEqual(await executor.request('accept', decodeFrame(executed.bytes, stored)), { frame: executed })
+  assert.deepEqual(await executor.request('accept', flattenFrame(decodeFrame(executed.bytes, stored))), {
+    frame: executed,
+  })
   assert.ok(two)
   await frameOf(executor, { ...two, chainConfig })
 })

@@ -7,7 +7,7 @@
  * supplies the chain to continue from. A request with `isTrial` only tests whether a block can be proven, and
  * does not move the head.
  */
-import { type Frame, refOf } from '#ethereum/chain/block/frame.ts'
+import { refOf } from '#ethereum/chain/block/frame.ts'
 import type { ChainConfig, Rules } from '#ethereum/chain/fork/rules.ts'
 import { deriveBlock } from '#ethereum/evm/block/derive-block.ts'
 import { deriveByProofs } from '#ethereum/evm/stateless/derive-by-proofs.ts'
@@ -18,6 +18,8 @@ import type { Clock } from '#base/io/clock.ts'
 import type { Compressor } from '#base/io/compress.ts'
 import type { Logger } from '#base/io/logger.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
+import type { FlatFrame } from '#cluster/feed/codec/frame.ts'
+import { unpackClaims } from '#ethereum/chain/proof/packed-claims.ts'
 import type { Store } from '#store/store.ts'
 import { Channel, type ChannelMailbox } from '#base/io/channel.ts'
 import {
@@ -92,7 +94,7 @@ export function createExecutor(mailbox: ChannelMailbox, deps: ExecutorDeps): voi
   }
 
   /** Encodes a verified frame, and makes its block the head. */
-  const extend = (verified: Frame) => {
+  const extend = (verified: FlatFrame) => {
     const frame = toEncodedFrame(verified, compress)
     current().chain.add(frame.block)
 
@@ -105,7 +107,7 @@ export function createExecutor(mailbox: ChannelMailbox, deps: ExecutorDeps): voi
   }
 
   /** Works like `extend`, and also records the execution in the metrics. */
-  const extendExecuted = (verified: Frame, startedMs: number) => {
+  const extendExecuted = (verified: FlatFrame, startedMs: number) => {
     const result = extend(verified)
     metrics.blocksExecuted.add(1)
     metrics.blockExecutionDuration.observe((clock.nowMs() - startedMs) / 1_000)
@@ -175,7 +177,7 @@ export function createExecutor(mailbox: ChannelMailbox, deps: ExecutorDeps): voi
       if (local === undefined) return STORE_CLOSED
 
       const { header } = contents.block
-      const proof = local.prover.proveClaims(claims, header, current().chain.head)
+      const proof = local.prover.proveClaims(unpackClaims(claims), header, current().chain.head)
       if ('obstacle' in proof) return proof
       if ('difference' in proof) return { rejection: { block: refOf(header), ...proof.difference } }
 

@@ -7,12 +7,13 @@
  */
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import type { RawBlock } from '#ethereum/chain/block/block-rlp.ts'
-import type { Block, Frame, Level } from '#ethereum/chain/block/frame.ts'
-import type { AccountClaim } from '#ethereum/chain/proof/claims.ts'
+import type { FlatBlock } from '#ethereum/chain/block/flat-block.ts'
+import type { Block, Level } from '#ethereum/chain/block/frame.ts'
 import type { UnprovenState } from '#ethereum/evm/stateless/derive-unproven.ts'
 import type { Proofs } from '#ethereum/evm/stateless/derive-by-proofs.ts'
 import type { MissingState } from '#ethereum/evm/stateless/speculative-state.ts'
 import type { Hex } from '#base/lib/bytes.ts'
+import type { FlatFrame } from '#cluster/feed/codec/frame.ts'
 import type { FramePart } from '#cluster/feed/records/records.ts'
 import { Channel, type ChannelMailbox, type NoMethods } from '#base/io/channel.ts'
 import type { EngineCall } from './engine-payload.ts'
@@ -53,7 +54,7 @@ export interface BlockRejection {
 
 /** A block to execute, with the state that it reads unless it is executed on the local store. */
 export interface ExecutionInput {
-  readonly block: Block | RawBlock
+  readonly block: Block | RawBlock | FlatBlock
   /**
    * Where the state comes from, which the frame records: proofs of the keys in the block access list (`bal`),
    * proofs of estimated keys (`proofs`), a development node (`trace`) or a replica (`execute`). Undefined for
@@ -70,15 +71,16 @@ export interface ExecutionInput {
    * Set if the rules are not trusted to be the chain's. The frame is then marked, and must prove its state
    * root. `clientJson` records how the node's JSON for the block differs from Drover's.
    */
-  readonly withoutRules?: { readonly clientJson: Frame['clientJson'] }
+  readonly withoutRules?: { readonly clientJson: FlatBlock['clientJson'] }
 }
 
 /** A block whose parts have been proven without executing it. */
-export type ProvenBlock = Omit<Frame, 'deltaHash' | 'level'>
+export type ProvenBlock = Omit<FlatFrame, 'deltaHash' | 'level'>
 
 /** A block whose body and receipts are proven, with what the node claims that it has written. */
 export type ClaimedBlock = Omit<ProvenBlock, 'delta' | 'before'> & {
-  readonly claims: readonly AccountClaim[]
+  /** As `packClaims` encodes them. */
+  readonly claims: Uint8Array
 }
 
 /**
@@ -138,7 +140,7 @@ export interface ExecutorMethods {
   proveClaims(block: ClaimedBlock): ExecutionResult | StoreObstacle
 
   /** Encodes a frame that heals a gap. The head stays where it is. */
-  encode(frame: Omit<Frame, 'deltaHash'>): EncodedFrame
+  encode(frame: Omit<FlatFrame, 'deltaHash'>): EncodedFrame
   /** Reads nodes of the local store's trie, or returns why it cannot. */
   trieNodes(request: TrieNodesRequest): TrieNodes | { readonly reason: string }
   /** Builds the Engine API call that sends this block to a node, or returns why it cannot. */

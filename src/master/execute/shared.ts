@@ -2,6 +2,7 @@
  * Helpers of the executor, the master's thread that turns blocks into verified frames. They execute or reject
  * a block, encode and compare frames, and build the Engine API's payloads.
  */
+import { blockOfFlat, type FlatBlock } from '#ethereum/chain/block/flat-block.ts'
 import { type Block, type Frame, refOf } from '#ethereum/chain/block/frame.ts'
 import { hasUnknownParts } from '#ethereum/chain/block/opaque.ts'
 import { requestsHash } from '#ethereum/chain/block/roots.ts'
@@ -13,8 +14,8 @@ import { depositsIn } from '#ethereum/evm/block/requests.ts'
 import { concatBytes, equalBytes, toHex } from '#base/lib/bytes.ts'
 import { faultCode, messageOf } from '#base/lib/fault.ts'
 import type { Compressor } from '#base/io/compress.ts'
-import { estimateRows } from '#store/progress/commit-size.ts'
-import { encodeFrame } from '#cluster/feed/codec/frame.ts'
+import { estimateRowsOf } from '#store/progress/commit-size.ts'
+import { encodeFlatFrame, type FlatFrame, flattenFrame } from '#cluster/feed/codec/frame.ts'
 import { checkFrame } from '#cluster/feed/codec/frame-check.ts'
 import { newPayload, type PayloadExtras, noPayloadReason } from './engine-payload.ts'
 import type {
@@ -31,21 +32,21 @@ import { parseChainConfig } from '#ethereum/chain/fork/fork-schedule.ts'
 import { assert } from '#base/lib/assert.ts'
 
 /** Encodes and compresses a frame for the feed, and attaches the metadata that its records carry. */
-export function toEncodedFrame(frame: Frame, compress: Compressor): EncodedFrame {
-  const { header } = frame.block
+export function toEncodedFrame(frame: FlatFrame, compress: Compressor): EncodedFrame {
+  const { header, withoutRules, receipts, logCount } = frame.block
   return {
     block: refOf(header),
     parent: header.parentHash,
-    bytes: encodeFrame(frame, compress),
+    bytes: encodeFlatFrame(frame, compress),
     deltaHash: toHex(frame.deltaHash),
     level: frame.level,
-    ...(frame.withoutRules && { withoutRules: true }),
-    rows: estimateRows(frame),
+    ...(withoutRules && { withoutRules }),
+    rows: estimateRowsOf(frame.delta, { transactions: receipts.lengths.length, logs: logCount }),
   }
 }
 
 /** Builds the frame of a block that was proven without executing it. */
-export function provenFrame(proven: ProvenBlock): Frame {
+export function provenFrame(proven: ProvenBlock): FlatFrame {
   return { ...proven, deltaHash: deltaHash(proven.delta), level: 'root' }
 }
 
@@ -59,7 +60,7 @@ export function executeOrReject<T extends object>(
   { block, withoutRules, unprovenState }: ExecutionInput,
   deps: { readonly config: ChainConfig; readonly recoverAhead?: Parameters<typeof decodeWithSenders>[2] },
   execute: (block: Block, rules: Rules) => T | Executed | Mismatch,
-): T | Executed | { readonly rejection: BlockRejection } {
+): T | { readonly frame: FlatFrame } | { readonly rejection: BlockRejection } {
   const { header } = block
   const reject = (details: Omit<BlockRejection, 'block'>) => ({
     rejection: { block: refOf(header), ...details },
@@ -67,7 +68,8 @@ export function executeOrReject<T extends object>(
 
   try {
     const rules = deps.config.rulesAt(header.number, header.timestamp)
-    const decoded = 'rlp' in block ? decodeWithSenders(block, rules.fork, deps.recoverAhead) : block
+    const decoded =
+      'rlp' in block ? decodeWithSenders(block, rules.fork, deps.recoverAhead) : unflattened(block)
     const outcome = execute(decoded, rules)
 
     if (isMismatch(outcome)) {
@@ -80,19 +82,26 @@ export function executeOrReject<T extends object>(
         ...(isInconclusive && { isInconclusive }),
       })
     }
-    if (withoutRules === undefined || !isExecuted(outcome)) return outcome
+    if (!isExecuted(outcome)) return outcome
+    const frame = flattenFrame(outcome.frame)
+    if (withoutRules === undefined) return { frame }
 
     // Mark the frame, because the rules under which it was executed are not trusted. `clientJson` records how
     // the node's JSON for the block differs from Drover's.
-    const { frame } = outcome
     assert(frame.level === 'root', 'only a state root proves a block without trusted rules')
     const { clientJson } = withoutRules
-    return { ...outcome, frame: { ...frame, withoutRules: true, ...(clientJson && { clientJson }) } }
+    return {
+      frame: { ...frame, block: { ...frame.block, withoutRules: true, ...(clientJson && { clientJson }) } },
+    }
   } catch (error) {
     // Pass on faults of the node's response and of the store, because the block is not their cause.
     if (/^(master|store)\//.test(faultCode(error) ?? '')) throw error
     return reject({ field: 'execution', expected: 'a result', computed: messageOf(error) })
   }
+}
+
+function unflattened(block: Block | FlatBlock): Block {
+  return 'hashes' in block ? blockOfFlat(block) : block
 }
 
 interface Executed {

@@ -41,8 +41,8 @@ export function watchClient(client: ExecutionClient, clock: Clock): WatchedClien
   const silentMs = (): number => (sinceMs === undefined ? 0 : clock.nowMs() - sinceMs)
 
   return {
-    request: (method, params) => watched(() => client.request(method, params)),
-    call: (method, params) => watched(() => client.call(method, params)),
+    request: (method, params, form) => watched(() => client.request(method, params, form)),
+    call: (method, params, form) => watched(() => client.call(method, params, form)),
     connected: client.connected,
     disconnectReason: () => client.disconnectReason?.(),
     ...(client.connection && { connection: client.connection }),

@@ -34,7 +34,7 @@ import { WAITS_FOR_STATE } from '#master/prove/decide.ts'
 import type { ChainSource } from '#master/chain/chain-source.ts'
 import { createNodeCache, diffStatesUpTo, type NodeSource } from '#master/prove/changes/diff-states.ts'
 import { snapNodes } from '#master/prove/changes/snap-nodes.ts'
-import { TimeSlices } from '#master/prove/changes/time-slices.ts'
+import { TimeSlices } from '#base/io/time-slices.ts'
 import { droppedBlock } from '#master/prove/prover.ts'
 import type { RejoinProgress } from '#store/progress/shared-status.ts'
 import { pauseAfter } from '#store/progress/throttle.ts'
@@ -81,7 +81,10 @@ const READ_BACK = { intervalMs: 5, pollsMax: 2_000 }
 
 export interface HealerDeps {
   readonly client: ExecutionClient
-  readonly chain: Pick<ChainSource, 'profile' | 'store' | 'retention' | 'peer' | 'readReplicaTrie'>
+  readonly chain: Pick<
+    ChainSource,
+    'profile' | 'store' | 'retention' | 'peer' | 'readReplicaTrie' | 'workers'
+  >
   readonly executor: ExecutorClient
   readonly readBack: Pick<ReadBack, 'canonical' | 'heads' | 'ownHead' | 'healingTo' | 'firstFrame'>
   readonly publisher: Pick<Publisher, 'frame' | 'flushed'>
@@ -445,13 +448,13 @@ export class Healer {
     const { client, chain, executor, publisher, clock, metrics } = this.#deps
 
     const child = await fetchRef(client, parent.number + 1)
-    const found =
-      child && (await fetchBlockWithoutRules(client, child.hash, { profile: chain.profile.now(), clock }))
-    if (found?.frame.block.header.parentHash !== parent.hash) throw droppedBlock(parent.number + 1)
+    const fetchDeps = { profile: chain.profile.now(), workers: chain.workers, clock }
+    const block = child && (await fetchBlockWithoutRules(client, child.hash, fetchDeps))?.block
+    if (block?.header.parentHash !== parent.hash) throw droppedBlock(parent.number + 1)
 
-    const level = found.frame.block.header.hash === reached?.hash ? 'healed' : 'healing'
+    const level = block.header.hash === reached?.hash ? 'healed' : 'healing'
     const { delta, before } = deltaFromDiffs(accounts)
-    const frame = await executor.request('encode', { ...found.frame, delta, before, source: 'walk', level })
+    const frame = await executor.request('encode', { block, delta, before, source: 'walk', level })
     metrics.healedKeys.add(delta.accounts.count + delta.slots.count)
 
     await publisher.frame(frame, 'head')

@@ -2,6 +2,7 @@ import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createWorld, nextBlock } from '#ethereum/evm/testing/world.ts'
+import { flattenBlock } from '#ethereum/chain/block/flat-block.ts'
 import { silent } from '#base/io/logger.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import type { BlockRejection, EncodedFrame } from '#master/execute/messages.ts'
@@ -67,7 +68,7 @@ async function prove(
     onStop() {},
   } as unknown as BlockProverDeps
   const prefetchedContents = Promise.resolve({
-    frame: { block, receipts: [] },
+    block: flattenBlock({ block, receipts: [], senders: 'recovered' }),
     ignored: [],
   } as unknown as Contents)
   const fetched = { header: block.header, inputs: new Map(), staleRules: undefined, prefetchedContents }

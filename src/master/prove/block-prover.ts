@@ -22,9 +22,10 @@
  */
 import { type BlockHash, type BlockRef, describeBlock } from '#ethereum/chain/block/block-ref.ts'
 import { refOf } from '#ethereum/chain/block/frame.ts'
-import { hasUnknownParts } from '#ethereum/chain/block/opaque.ts'
+import { blockOfFlat } from '#ethereum/chain/block/flat-block.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import { feeMarketDifference } from '#ethereum/chain/header/header-rules.ts'
+import { sizeOf } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { createProblemLog, type Logger, type ProblemLog } from '#base/io/logger.ts'
@@ -92,7 +93,7 @@ const UNKNOWN_FORMAT = {
 }
 
 /** What proving needs of the chain that a master is bound to. */
-export interface ProvingChain extends Pick<ProverDeps, 'isFarBehind' | 'prefetcher'> {
+export interface ProvingChain extends Pick<ProverDeps, 'isFarBehind' | 'prefetcher' | 'workers'> {
   readonly profile: ProfileTracker
   readonly store: LocalStore | undefined
   /**
@@ -130,6 +131,8 @@ export interface BlockProverDeps {
 export interface FetchedBlock {
   readonly header: Header
   readonly inputs: Map<Prover, Promise<ProverInput | Failure>>
+  /** The size of its witness, if that has been fetched. */
+  readonly bytes?: number
   readonly prefetchedContents?: Promise<Contents | Failure>
   /** Set if the rules could not be refreshed, so that the block must not be executed. */
   readonly staleRules: Failure | undefined
@@ -233,7 +236,13 @@ export class BlockProver {
     if (header === undefined) return undefined
 
     const { kind } = this.#chain.rules().rulesFor(header)
-    const block = { header, inputs, staleRules }
+    const witness = input && 'block' in input ? input.witness : undefined
+    const block = {
+      header,
+      inputs,
+      staleRules,
+      bytes: witness ? sizeOf(witness.state) + sizeOf(witness.codes) : 0,
+    }
     if (this.#isDev || (kind === 'trusted' && !last?.withoutRules)) return block
 
     // The block will probably be proven without rules, so prefetch its contents. Also prefetch the input of
@@ -378,11 +387,13 @@ export class BlockProver {
     const input = await inputOf(prover, { header, inputs }, contents)
     if ('kind' in input) return input
 
-    // Add the rules, and prefer the proven block to the one that the prover has fetched.
+    // Add the rules, and prefer the proven block to the one that the prover has fetched. Decode it only for a prover
+    // that looks up the keys of its transactions on this thread.
+    const readsBlock = prover.basis === 'node' || prover.basis === 'replica'
     const complete = { ...input }
-    if (contents !== undefined) complete.block = contents.frame.block
+    if (contents !== undefined) complete.block = readsBlock ? blockOfFlat(contents.block) : contents.block
     if (rules.kind !== 'none') complete.chainConfig = rules.chainConfig
-    if (rules.kind !== 'trusted') complete.withoutRules = { clientJson: contents?.frame.clientJson }
+    if (rules.kind !== 'trusted') complete.withoutRules = { clientJson: contents?.block.clientJson }
     return orUnavailable(prover.prove(complete, this.#deps.executor))
   }
 
@@ -412,7 +423,7 @@ export class BlockProver {
     }
 
     // If the block cannot be executed at all, record that as a failed execution, so that change sources are tried next.
-    if (rules.kind === 'none' || hasUnknownParts(contents.frame)) {
+    if (rules.kind === 'none' || contents.hasUnknownParts) {
       const failure = mismatch({ block: refOf(header), ...UNKNOWN_FORMAT })
       job.attempts = [{ ...failure, prover: { basis: 'node', source: 'execute' } }]
     }
@@ -638,6 +649,7 @@ export class BlockProver {
     const { client, clock } = this.#deps
     const fetching = fetchBlockWithoutRules(client, header.hash, {
       profile: this.#chain.profile.now(),
+      workers: this.#chain.workers,
       clock,
     })
     const [opaque, parent] = await Promise.all([orUnavailable(fetching), this.#parentOf(header)])

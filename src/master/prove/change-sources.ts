@@ -6,6 +6,10 @@
  * root. That happens on the *local trie*, which is that of the master's local store, or else on trie nodes
  * from the node.
  */
+import { envelopeType } from '#ethereum/chain/block/envelope.ts'
+import type { FlatBlock } from '#ethereum/chain/block/flat-block.ts'
+import { systemTypeOf } from '#ethereum/chain/transaction/system-types.ts'
+import { itemsOf } from '#base/lib/byte-list.ts'
 import { encodeDelta } from '#cluster/feed/codec/delta-section.ts'
 import { SECTION_BYTES_MAX } from '#cluster/feed/codec/section.ts'
 import { equalBytes } from '#base/lib/bytes.ts'
@@ -17,13 +21,16 @@ import type { ProofFailure } from '#master/profile/remedies.ts'
 import type { ProfileTracker } from '#master/profile/tracker.ts'
 import { assert } from '#base/lib/assert.ts'
 import type { ClaimedBlock, ProvenBlock } from '#master/execute/messages.ts'
+import type { BlockWorkers } from './block-tasks.ts'
 import {
+  type BlockWithParent,
   type ChangeSource,
   FRAME_SOURCES,
   type ProvenChanges,
   type Unavailable,
 } from './changes/change-source.ts'
-import { type ClaimSourceDeps, createClaimSources } from './changes/claim-sources.ts'
+import type { ClaimSourceDeps } from './changes/claim-sources.ts'
+import { claimSourcesOnWorkers } from './changes/claim-tasks.ts'
 import { createTrieSources, type TrieSourceDeps } from './changes/trie-sources.ts'
 import type { LocalStore } from './local-store.ts'
 import {
@@ -39,6 +46,8 @@ import {
 export interface ChangeSourceDeps extends ClaimSourceDeps, TrieSourceDeps {
   readonly profile: Pick<ProfileTracker, 'now'>
   readonly store?: Pick<LocalStore, 'phase' | 'reportObstacle'> | undefined
+  /** Without them, all work is done on this thread. */
+  readonly workers?: BlockWorkers | undefined
 }
 
 /**
@@ -56,13 +65,17 @@ export function changeProvers(
 ): readonly Prover[] {
   const probing = withProofProbe(client, deps)
   const hasTrie = (): boolean => deps.store?.phase() === 'ready'
-  const { notification, bal, outcome, keys } = createClaimSources(probing, { ...deps, hasTrie })
+  const listing = claimSourcesOnWorkers(probing, { ...deps, hasTrie })
   const { walk, hints } = createTrieSources(probing, deps, signal)
-  return [notification, bal, outcome, keys, walk, hints].map((source) => proverOf(source, deps, signal))
+  return [...listing, walk, hints].map((source) => proverOf(source, deps, signal))
 }
 
 /** Adapts a change source to the interface of a prover. */
-function proverOf(source: ChangeSource, { store }: ChangeSourceDeps, signal: AbortSignal): Prover {
+function proverOf(
+  source: ChangeSource<Uint8Array>,
+  { store }: ChangeSourceDeps,
+  signal: AbortSignal,
+): Prover {
   /**
    * Converts an error into a failure. A lost connection is rethrown, because it is not the fault of this
    * source.
@@ -80,10 +93,10 @@ function proverOf(source: ChangeSource, { store }: ChangeSourceDeps, signal: Abo
 
     async fetch(_, contents) {
       assert(contents !== undefined, 'changes are fetched for a block whose contents are proven')
-      const { block } = contents.frame
-      const frame = { ...contents.frame, source: FRAME_SOURCES[source.name] }
+      const { block, parent } = contents
+      const frame = { block, source: FRAME_SOURCES[source.name] }
 
-      const fetching = source.fetch({ header: block.header, parent: contents.parent, body: block }, signal)
+      const fetching = source.fetch({ header: block.header, parent, body: bodyOf(block) }, signal)
       const found = await fetching.catch(toFailure)
       if (found === 'gap') return PRUNED
       if ('kind' in found) return found
@@ -121,6 +134,16 @@ function proverOf(source: ChangeSource, { store }: ChangeSourceDeps, signal: Abo
   }
 }
 
+/** Returns what sources read of a body. */
+function bodyOf({ ommers, withdrawals, transactions }: FlatBlock): BlockWithParent['body'] {
+  const wanted = itemsOf(transactions).filter(
+    (raw, i) => i === 0 || systemTypeOf(envelopeType(raw)) !== undefined,
+  )
+  // Copy them, because sending a view to a worker would send all transactions.
+  const copies = wanted.map((raw) => ({ type: envelopeType(raw), raw: raw.slice() }))
+  return { ommers, ...(withdrawals && { withdrawals }), transactions: copies }
+}
+
 /**
  * Adds the changes to a block. Returns a failure if they are too large for a frame, because replicas would
  * reject that frame and no other could replace it.
@@ -150,8 +173,8 @@ function withProofProbe(client: ExecutionClient, { profile }: ChangeSourceDeps):
   let first: Promise<unknown> | undefined
   return {
     ...client,
-    call(method, params) {
-      const send = () => client.call(method, params)
+    call(method, params, form) {
+      const send = () => client.call(method, params, form)
       if (method !== 'eth_getProof' || profile.now().stateproofs.kind !== 'refused') return send()
       if (first !== undefined) return first.then(send)
 
@@ -190,9 +213,9 @@ export async function probeChangeSources(
 
   try {
     const opaque = await fetchBlockWithoutRules(client, head.hash, { ...deps, profile: deps.profile.now() })
-    const parent = opaque && (await fetchHeader(client, opaque.frame.block.header.parentHash))
+    const parent = opaque && (await fetchHeader(client, opaque.block.header.parentHash))
     if (opaque === undefined || parent === undefined) throw droppedBlock(head.number)
-    isStateUnchanged = equalBytes(opaque.frame.block.header.stateRoot, parent.stateRoot)
+    isStateUnchanged = equalBytes(opaque.block.header.stateRoot, parent.stateRoot)
 
     // Leave out the source `notification`, because the node pushes a block's changes only once. Leave out the
     // local trie too, because only the node is being probed.

@@ -50,7 +50,7 @@ export function storeProver(
     isOffered: () => store.phase() === 'ready' || isAwaited() || isFarBehind(),
 
     async fetch(hash, contents) {
-      const block = contents?.frame.block ?? (await fetchBlockToExecute(client, hash, profile.now()))
+      const block = contents?.block ?? (await fetchBlockToExecute(client, hash, profile.now()))
       return block && { block }
     },
 

@@ -28,7 +28,10 @@ import { StateRetention } from './state-retention.ts'
 const ATTEMPTS_MAX = 3
 
 export interface TrialDeps
-  extends Pick<ProverDeps, 'heavy' | 'engine' | 'profile' | 'sharedPeer' | 'bestEffortCalls' | 'clock'>,
+  extends Pick<
+      ProverDeps,
+      'heavy' | 'engine' | 'profile' | 'sharedPeer' | 'bestEffortCalls' | 'workers' | 'clock'
+    >,
     Omit<RulesSubject, 'records'> {
   /**
    * The thread that verifies the blocks. A trial does not extend that thread's chain, so the chain need not
@@ -112,7 +115,7 @@ async function createProver(
   deps: TrialDeps & { readonly rules: RulesTracker },
   { onStop, signal }: { readonly onStop: (text: string | undefined) => void; readonly signal: AbortSignal },
 ): Promise<BlockProver> {
-  const { heavy, engine, profile, sharedPeer, bestEffortCalls, clock, rules } = deps
+  const { heavy, engine, profile, sharedPeer, bestEffortCalls, workers, clock, rules } = deps
 
   const retention = new StateRetention(client, profile, clock)
   const isFarBehind = () => false
@@ -126,6 +129,7 @@ async function createProver(
       heavy,
       engine,
       bestEffortCalls,
+      workers,
       ...(sharedPeer && { sharedPeer }),
       clock,
       log: silent,
@@ -143,6 +147,7 @@ async function createProver(
       store: undefined,
       isFarBehind,
       provers,
+      workers,
       storeWaitMs: 0,
       rules: () => rules,
       wasCreatedTooEarly: async () => false,

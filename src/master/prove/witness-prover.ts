@@ -6,6 +6,7 @@
  * the block becomes a gap. After a timeout, the feed does not skip that gap (`StateRetention.mayHaveState`).
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { blockOfFlat } from '#ethereum/chain/block/flat-block.ts'
 import { Fault, faultCode } from '#base/lib/fault.ts'
 import { Semaphore } from '#base/lib/semaphore.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -77,7 +78,7 @@ export function witnessProver(client: ExecutionClient, proofs: Prover, deps: Wit
     source: 'witness',
     basis: 'node',
     async fetch(hash, contents) {
-      const known = contents?.frame.block
+      const known = contents && blockOfFlat(contents.block)
       const request = () => requestWitness(hash)
       const [block, outcome] = await Promise.all([
         known ?? fetchBlock(client, hash),

@@ -16,6 +16,7 @@ import {
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { blockFromRlp } from '#ethereum/chain/block/block-rlp.ts'
 import { blobBaseFee } from '#ethereum/chain/block/fees.ts'
+import { frameOfFlat } from '#ethereum/chain/block/flat-block.ts'
 import type { Block, BlockFrame } from '#ethereum/chain/block/frame.ts'
 import { blockDifference, type Difference, receiptsDifference } from '#ethereum/chain/block/verify-block.ts'
 import {
@@ -194,7 +195,8 @@ async function fetchInAnyLayout(
   if (fetched === undefined) throw pruned('it returns the block without its transactions')
 
   // Reject a block for which the node lists transactions that no root in the header commits to.
-  if (fetched.frame.clientJson?.uncommitted) throw unprovenTransactions()
+  const frame = frameOfFlat(fetched.block)
+  if (frame.clientJson?.uncommitted) throw unprovenTransactions()
 
   // `ignored` lists the fields of the node's JSON that contradict what the header's roots prove. If there are
   // any, the response was wrong and not merely in an unknown format, so report the error of the attempt with
@@ -202,7 +204,7 @@ async function fetchInAnyLayout(
   const hasContradictions = fetched.ignored.length > 0
   if (hasContradictions && errorWithRules !== undefined && errorWithRules.code !== 'chain/unknown-fork')
     throw errorWithRules
-  return fetched.frame
+  return frame
 }
 
 /**

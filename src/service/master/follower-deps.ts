@@ -136,6 +136,7 @@ export async function openSources(values: Values, inputs: ChainInputs, runtime: 
     engine: node.engine,
     peer: node.peer,
     notifications: node.notifications,
+    workers: node.workers,
     prefetcher: new WitnessPrefetcher({ client, heavy, spools, clock, log }),
     fetchReplicaState: createReplicaStateFetcher(replicaOptions, runtime, scope.signal),
     readReplicaTrie: createReplicaTrieReader(replicaOptions, runtime, scope.signal),

@@ -1,7 +1,7 @@
 /**
  * Runs a master (`src/master/master.ts`) as a process: opens its ports, connects it to its node and its feed,
  * and starts its threads. The main thread follows the node and publishes its blocks. An executor thread
- * verifies them, and two more threads may maintain a local store.
+ * verifies them, block threads prove those without rules, and two more threads may maintain a local store.
  */
 import { retainedBytesOf } from '#base/io/memory-budget.ts'
 import { configText } from '#ethereum/chain/fork/later-forks.ts'
@@ -42,6 +42,7 @@ import { createMasterMember } from '#service/gossip/master.ts'
 import { followOptions } from '#service/live-options.ts'
 import { serveReports } from '#service/reports.ts'
 import { storeLimits } from '#store/lmdb/limits.ts'
+import { blockThreadCount } from './block-threads.ts'
 import { followerOptions, masterFeedOpener, openSources, startExecutor } from './follower-deps.ts'
 import type { PortableMode } from '#master/listing/policy.ts'
 import { readKnownChains } from './known-chains.ts'
@@ -90,7 +91,7 @@ export async function runMaster({
     ownAddress = port.localAddress
 
     const metrics = createMasterMetrics(runtime.meter)
-    exportSaturation('master', { executor: 1 }, runtime)
+    exportSaturation('master', { executor: 1, blocks: blockThreadCount() }, runtime)
     const node = connectClient(values, metrics, runtime)
     const { client, heavy, engine, subscribe } = node
 

@@ -23,14 +23,15 @@ import { clientHostOf, createSocketClient } from '#service/runtime/client-addres
 import type { Runtime } from '#service/runtime/runtime.ts'
 import { loadJwtSecret } from '#service/runtime/credentials/secret.ts'
 import { KeccakStream } from '#ethereum/revm/keccak-stream.ts'
+import { createBlockThreads } from './block-threads.ts'
 
 export type NodeConnections = ReturnType<typeof connectClient>
 
-/** Creates the connections through which a master calls its node, one for each kind of call. */
+/** Creates the connections through which a master calls its node, one for each kind of call, and the workers that decode its responses. */
 export function connectClient(
   values: MasterOptions,
   metrics: MasterMetrics,
-  { clock, random, log, scope }: Runtime,
+  { clock, random, log, meter, scope }: Runtime,
 ) {
   const transports = { http: createHttpClient(), webSocket: createSocketClient() }
   scope.defer(() => transports.http.close())
@@ -62,13 +63,14 @@ export function connectClient(
     { ...clientUrls, timeoutMs: values.clientTimeoutMs },
     clientDeps,
   )
-  const notifications = new ChainNotifications(values.clientUrl, clientDeps)
+  const workers = createBlockThreads({ clock, log, meter, scope })
+  const notifications = new ChainNotifications(values.clientUrl, { ...clientDeps, workers })
   scope.defer(() => notifications.close())
 
   const dialer = createPeerDialer(randomBytes(32), () => new KeccakStream())
   const peer = { dialer, clientHost: clientHostOf(values.clientUrl) }
 
-  return { client, heavy, bestEffortCalls, engine, peer, listenForPending, subscribe, notifications }
+  return { client, heavy, bestEffortCalls, engine, peer, listenForPending, subscribe, notifications, workers }
 }
 
 /** Creates the connections for forwarded calls. They share no queue or timeout with the master's own. */

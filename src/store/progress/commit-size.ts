@@ -24,13 +24,21 @@ export function estimateRows(frame: Frame | undefined): number {
   if (frame === undefined) return AVERAGE_BLOCK_ROWS
 
   const { delta, receipts } = frame
+  const logs = receipts.reduce((sum, receipt) => sum + receipt.logs.length, 0)
+  return estimateRowsOf(delta, { transactions: receipts.length, logs })
+}
+
+/** Estimates the rows of a block like `estimateRows`, from its delta and its numbers of transactions and logs. */
+export function estimateRowsOf(
+  delta: Frame['delta'],
+  { transactions, logs }: { readonly transactions: number; readonly logs: number },
+): number {
   // Each changed key writes its new value and its previous one. The block's list of changed keys adds little,
   // because many keys share a row.
   const state = 2 * (delta.accounts.count + delta.slots.count)
   // Each log writes one row. The log index adds little, because it packs hundreds of entries into a row.
-  const logs = receipts.reduce((sum, receipt) => sum + receipt.logs.length, 0)
   // Each transaction writes its body, its receipt, and the lookup entry from its hash to its position.
-  return BLOCK_OVERHEAD_ROWS + state + 3 * receipts.length + logs
+  return BLOCK_OVERHEAD_ROWS + state + 3 * transactions + logs
 }
 
 /** Returns true if there are several blocks, and the available frames alone exceed the limit of one transaction. */

@@ -158,7 +158,7 @@ function renderCollected({ name, help, collect }: CollectedCounter): string {
   return `\n# HELP ${name} ${help}\n# TYPE ${name} counter\n${lines.join('')}`
 }
 
-export type ThreadKind = 'rpc' | 'compute' | 'applier' | 'state_sync' | 'executor' | 'gateway'
+export type ThreadKind = 'rpc' | 'compute' | 'applier' | 'state_sync' | 'executor' | 'blocks' | 'gateway'
 
 /**
  * Creates a worker thread's meter. It posts a final snapshot when the scope closes.

@@ -20,15 +20,17 @@ import {
   type Withdrawal,
 } from '#ethereum/chain/block/frame.ts'
 import { parseClientJson } from '#ethereum/chain/block/client-json.ts'
+import { type FlatBlock, flattenBlock } from '#ethereum/chain/block/flat-block.ts'
 import { decodeRlp } from '#ethereum/chain/codec/rlp.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import { headerFromRlp } from '#ethereum/chain/header/header-rlp.ts'
-import { decodeAnyReceipt, decodeReceipt, encodeReceipt } from '#ethereum/chain/transaction/receipt-rlp.ts'
+import { decodeAnyReceipt, decodeReceipt } from '#ethereum/chain/transaction/receipt-rlp.ts'
 import { hasMessage } from '#ethereum/chain/transaction/system-types.ts'
 import { isOpaque, type Transaction } from '#ethereum/chain/transaction/transaction.ts'
 import { decodeAnyTransaction } from '#ethereum/chain/transaction/transaction-rlp.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
-import { concatBytes, equalBytes, fromUtf8, type Hex, toHex, utf8 } from '#base/lib/bytes.ts'
+import type { ByteList } from '#base/lib/byte-list.ts'
+import { concatBytes, equalBytes, fromUtf8, type Hex, toHex } from '#base/lib/bytes.ts'
 import { Fault, messageOf, unlessFault } from '#base/lib/fault.ts'
 import type { FramePart } from '#cluster/feed/records/records.ts'
 import { fixed, level, malformed, enumName, enumValue } from './convert.ts'
@@ -50,8 +52,23 @@ export const PART_BYTES_MAX = 900_000
 
 /** Encodes a frame as protobuf, compressing and hashing each section separately (docs/internals/feed.md §2). */
 export function encodeFrame(frame: Frame, compressor: Compressor): Uint8Array {
-  const { block, receipts, delta, before } = frame
-  const encodedReceipts = frame.encodedReceipts ?? receipts.map(encodeReceipt)
+  return encodeFlatFrame(flattenFrame(frame), compressor)
+}
+
+/** A frame whose block and receipts are not decoded. */
+export interface FlatFrame
+  extends Pick<Frame, 'delta' | 'deltaHash' | 'before' | 'accessList' | 'source' | 'level'> {
+  readonly block: FlatBlock
+}
+
+/** Flattens the block and the receipts of a frame. */
+export function flattenFrame(frame: Frame): FlatFrame {
+  return { ...frame, block: flattenBlock(frame) }
+}
+
+/** Encodes a frame like `encodeFrame`. */
+export function encodeFlatFrame(frame: FlatFrame, compressor: Compressor): Uint8Array {
+  const { block, delta, before } = frame
   const pack = (raw: Uint8Array) => packSection(raw, compressor) as never
 
   return toBinary(
@@ -61,15 +78,15 @@ export function encodeFrame(frame: Frame, compressor: Compressor): Uint8Array {
       deltaHash: frame.deltaHash,
       source: enumValue(SOURCES, frame.source),
       level: enumValue(LEVELS, frame.level),
-      sendersClaimed: frame.senders === 'claimed',
+      sendersClaimed: block.areSendersClaimed,
       transactions: pack(encodeTransactions(block)),
-      receipts: pack(encodeReceipts(encodedReceipts)),
+      receipts: pack(encodeReceipts(block.receipts)),
       delta: pack(encodeDelta(delta)),
       ommers: block.ommers.map(({ rlp }) => rlp),
       ...(block.withdrawals && { withdrawals: withdrawalFields(block.withdrawals) as never }),
       ...(before && { before: pack(encodeBefore(before)) }),
-      withoutRules: frame.withoutRules === true,
-      ...(frame.clientJson && { clientJson: pack(utf8(JSON.stringify(frame.clientJson))) }),
+      withoutRules: block.withoutRules === true,
+      ...(block.clientJson && { clientJson: pack(block.clientJson) }),
       extraElements: [...(block.extraElements ?? [])],
       ...(frame.accessList && { accessList: pack(frame.accessList) }),
     }),
@@ -195,15 +212,11 @@ function parse(bytes: Uint8Array): FrameMessage {
   }
 }
 
-function encodeTransactions({ transactions, senders }: Frame['block']): Uint8Array {
+function encodeTransactions({ transactions, hashes, senders }: FlatBlock): Uint8Array {
+  const { bytes: raw, lengths } = transactions
   return toBinary(
     TransactionsSectionSchema,
-    create(TransactionsSectionSchema, {
-      raw: concatBytes(...transactions.map(({ raw }) => raw)),
-      lengths: transactions.map(({ raw }) => raw.length),
-      hashes: concatBytes(...transactions.map(({ hash }) => hash)),
-      senders: concatBytes(...senders),
-    }),
+    create(TransactionsSectionSchema, { raw, lengths: [...lengths], hashes, senders }),
   )
 }
 
@@ -239,14 +252,8 @@ function decodeTransactions(
   return { transactions, senders: transactions.map((_, i) => section.senders.subarray(20 * i, 20 * i + 20)) }
 }
 
-function encodeReceipts(encoded: readonly Uint8Array[]): Uint8Array {
-  return toBinary(
-    ReceiptsSectionSchema,
-    create(ReceiptsSectionSchema, {
-      encoded: concatBytes(...encoded),
-      lengths: encoded.map(({ length }) => length),
-    }),
-  )
+function encodeReceipts({ bytes: encoded, lengths }: ByteList): Uint8Array {
+  return toBinary(ReceiptsSectionSchema, create(ReceiptsSectionSchema, { encoded, lengths: [...lengths] }))
 }
 
 function decodeReceipts(

@@ -5,7 +5,8 @@
  * into the frame. Nothing proves them.
  */
 import { type JsonObject, jsonHash, jsonList, jsonObject } from '#ethereum/chain/codec/json-fields.ts'
-import { type Hex, utf8 } from '#base/lib/bytes.ts'
+import { concatAll } from '#base/lib/byte-list.ts'
+import { type Hex, sizeOf, utf8 } from '#base/lib/bytes.ts'
 import { Fault, messageOf } from '#base/lib/fault.ts'
 
 /** How one JSON object of the node differs from Drover's. */
@@ -58,20 +59,92 @@ const BYTES_MAX = 256 * 2 ** 20
  * parsed for many requests.
  */
 const BLOCK_BYTES_MAX = 4 * 2 ** 20
+const BLOCK_LIMIT = `${BLOCK_BYTES_MAX} bytes for its header and logs`
+
+/** The changes to some consecutive transactions, their receipts and their logs, as JSON text without brackets. */
+export interface EncodedChanges {
+  readonly transactions: Uint8Array
+  readonly receipts: Uint8Array
+  readonly logCount: number
+  /** The changes to each log. If they are all the same, `areLogsAlike` is set, and this has only the first. */
+  readonly logs: string
+  readonly areLogsAlike: boolean
+}
+
+/** Encodes the changes to some consecutive transactions, for `joinClientJson`. */
+export function encodeChanges(
+  changes: Readonly<Record<'transactions' | 'receipts' | 'logs', readonly FieldChanges[]>>,
+): EncodedChanges {
+  const membersOf = (list: readonly FieldChanges[]): string => JSON.stringify(list).slice(1, -1)
+  const { logs } = changes
+  const areLogsAlike = logs.every((one) => isSameJson(logs[0], one))
+
+  return {
+    transactions: utf8(membersOf(changes.transactions)),
+    receipts: utf8(membersOf(changes.receipts)),
+    logCount: logs.length,
+    logs: membersOf(areLogsAlike ? logs.slice(0, 1) : logs),
+    areLogsAlike,
+  }
+}
 
 /**
- * Checks that the differences are small enough for replicas to receive, store and serve.
+ * Returns the JSON text of a `ClientJson`, and checks that it is small enough for replicas to receive, store and serve.
  *
+ * @param parts the changes to all transactions, in order
  * @throws Fault chain/malformed
  */
-export function checkClientJsonSize(json: ClientJson): void {
-  const tooLarge = (limit: string) =>
-    new Fault('chain/malformed', `the fields that the node adds to the block exceed ${limit}`)
+export function joinClientJson(
+  ofBlock: Omit<BlockJsonChanges, keyof LogChanges>,
+  parts: readonly EncodedChanges[],
+): Uint8Array {
+  const start = utf8(`${JSON.stringify(ofBlock).slice(0, -1)},${logMembers(parts)}`)
+  if (start.length > BLOCK_BYTES_MAX) throw tooLarge(BLOCK_LIMIT)
 
-  const { transactions, receipts, ...block } = json
-  if (utf8(JSON.stringify(block)).length > BLOCK_BYTES_MAX)
-    throw tooLarge(`${BLOCK_BYTES_MAX} bytes for its header and logs`)
-  if (utf8(JSON.stringify([transactions, receipts])).length > BYTES_MAX) throw tooLarge(`${BYTES_MAX} bytes`)
+  const lists = (['transactions', 'receipts'] as const).flatMap((name) => [
+    utf8(`,"${name}":[`),
+    ...parts.flatMap((part) => [utf8(','), part[name]]).slice(1),
+    utf8(']'),
+  ])
+  if (sizeOf(lists) > BYTES_MAX) throw tooLarge(`${BYTES_MAX} bytes`)
+  return concatAll([start, ...lists, utf8('}')])
+}
+
+/** Formats `LogChanges` as JSON members. They are recorded once if they are the same for all logs, and otherwise for each. */
+function logMembers(all: readonly EncodedChanges[]): string {
+  const parts = all.filter(({ logCount }) => logCount > 0)
+  const first = parts[0]?.logs ?? '{}'
+  const isLikeFirst = ({ logs }: EncodedChanges) => logs === first || isSameJson(parse(logs), parse(first))
+  if (parts.every(({ areLogsAlike }) => areLogsAlike) && parts.every(isLikeFirst)) return `"logs":${first}`
+
+  // Check the length before building the text, which could exceed the longest string.
+  const copiesOf = ({ areLogsAlike, logCount }: EncodedChanges): number => (areLogsAlike ? logCount : 1)
+  const length = parts.reduce((sum, part) => sum + copiesOf(part) * (part.logs.length + 1), 0)
+  if (length > BLOCK_BYTES_MAX) throw tooLarge(BLOCK_LIMIT)
+
+  const each = parts.map((part) => `,${part.logs}`.repeat(copiesOf(part)))
+  return `"logs":{},"eachLog":[${each.join('').slice(1)}]`
+}
+
+function tooLarge(limit: string): Fault {
+  return new Fault('chain/malformed', `the fields that the node adds to the block exceed ${limit}`)
+}
+
+/** Compares two JSON values, whatever the order of their keys. */
+export function isSameJson(one: unknown, other: unknown): boolean {
+  if (one === other) return true
+  if (typeof one !== 'object' || typeof other !== 'object' || one === null || other === null) return false
+  if (Array.isArray(one) && Array.isArray(other))
+    return one.length === other.length && one.every((value, i) => isSameJson(value, other[i]))
+
+  const entries = Object.entries(one)
+  return (
+    Array.isArray(one) === Array.isArray(other) &&
+    entries.length === Object.keys(other).length &&
+    entries.every(
+      ([name, value]) => Object.hasOwn(other, name) && isSameJson(value, (other as JsonObject)[name]),
+    )
+  )
 }
 
 /**

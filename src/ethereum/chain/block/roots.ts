@@ -6,10 +6,15 @@ import { keccak256, sha256 } from '#ethereum/revm/keccak.ts'
 import { concatBytes, shortLived, toHex, trimZeros } from '#base/lib/bytes.ts'
 import { addLogs, BLOOM_BYTES } from '#ethereum/chain/transaction/bloom.ts'
 import type { AccountChange, SlotChange } from '#ethereum/chain/delta/delta.ts'
+import { envelopeType } from './envelope.ts'
 import type { Withdrawal } from './frame.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import type { Receipt } from '#ethereum/chain/transaction/receipt.ts'
-import { shortLivedReceipt } from '#ethereum/chain/transaction/receipt-rlp.ts'
+import {
+  decodeAnyReceipt,
+  encodeReceipt,
+  shortLivedReceipt,
+} from '#ethereum/chain/transaction/receipt-rlp.ts'
 import { decodeRlp, encodeRlp, type RlpItem } from '#ethereum/chain/codec/rlp.ts'
 import { rlpOf } from '#ethereum/chain/codec/rlp-fields.ts'
 import type { Transaction } from '#ethereum/chain/transaction/transaction.ts'
@@ -40,6 +45,14 @@ export function receiptsRootAndBloom(receipts: readonly Receipt[]): ReceiptsComm
   })
 
   return { root: orderedTrieRoot(leaves), bloom, encoded }
+}
+
+/** Computes the header's `receiptsRoot` from receipts of any layout in their consensus form. */
+export function encodedReceiptsRoot(encoded: readonly Uint8Array[]): Uint8Array {
+  // Decode only the receipts of system transactions, because no others have fields that the root leaves out.
+  const leafOf = (raw: Uint8Array): Uint8Array =>
+    systemTypeOf(envelopeType(raw)) === undefined ? raw : encodeReceipt(committed(decodeAnyReceipt(raw)))
+  return orderedTrieRoot(encoded.map(leafOf))
 }
 
 export interface ReceiptsCommitment {

@@ -66,7 +66,8 @@ export function hasNewCode({ before, after }: Pick<AccountDiff, 'before' | 'afte
 
 function newCode({ after, code }: AccountDiff): Code {
   assert(after !== undefined && code !== undefined, 'account with a new code hash must come with its code')
-  return { hash: after.codeHash, code }
+  // Copy the hash, because a view would keep the trie nodes around it for as long as the delta.
+  return { hash: after.codeHash.slice(), code }
 }
 
 function isChanged({ before, after }: AccountDiff): boolean {

@@ -2,452 +2,402 @@
  * Fetches a block with its receipts from a node, and proves them without any rule of the chain. Such a block
  * is called *opaque*.
  *
- * The body and the receipts are rebuilt from JSON or taken as bytes from `debug_getRaw…`, and must hash to
+ * The body and the receipts are taken as bytes from `debug_getRaw…` or else rebuilt from JSON, and must hash to
  * the header's roots. Senders are recovered where a transaction has a known signature. Wherever the node's
- * JSON differs from the JSON that Drover would encode from this data, the frame's `clientJson` records the
+ * JSON differs from the JSON that Drover would encode from this data, the block's `clientJson` records the
  * difference, so that replicas can reproduce it. Fields that contradict proven ones are ignored.
+ *
+ * This file makes the calls and divides the work. It cuts the node's lists into *batches* of consecutive transactions,
+ * and has workers parse, hash and compare them (opaque-tasks.ts). It keeps only bytes, so its memory does not depend on
+ * how many objects a block has.
  */
-import { blockFromJson, receiptFromJson, withdrawalFromJson } from '#ethereum/chain/block/block-json.ts'
-import type { Address, BlockHash } from '#ethereum/chain/block/block-ref.ts'
-import { anyBlockFromRlp, blockSize, type SenderlessBlock } from '#ethereum/chain/block/block-rlp.ts'
-import {
-  type ClientJson,
-  checkClientJsonSize,
-  type FieldChanges,
-  type LogChanges,
-} from '#ethereum/chain/block/client-json.ts'
+import { withdrawalFromJson } from '#ethereum/chain/block/block-json.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { type ClientJson, joinClientJson } from '#ethereum/chain/block/client-json.ts'
 import { compareField, type Difference } from '#ethereum/chain/block/difference.ts'
 import { envelopeType } from '#ethereum/chain/block/envelope.ts'
-import type { Block, BlockFrame, Frame } from '#ethereum/chain/block/frame.ts'
-import {
-  opaqueBodyDifference,
-  opaqueReceiptsDifference,
-  rootOfUnknownList,
-} from '#ethereum/chain/block/opaque.ts'
+import type { FlatBlock, FlatBody } from '#ethereum/chain/block/flat-block.ts'
 import { withdrawalsRoot } from '#ethereum/chain/block/roots.ts'
-import {
-  type JsonObject,
-  jsonBytes,
-  jsonFixed,
-  jsonHash,
-  jsonList,
-  jsonObject,
-} from '#ethereum/chain/codec/json-fields.ts'
-import { decodeRlp } from '#ethereum/chain/codec/rlp.ts'
-import { headerFromJson } from '#ethereum/chain/header/header-json.ts'
-import type { Receipt } from '#ethereum/chain/transaction/receipt.ts'
-import { bloomIn, decodeAnyReceipt } from '#ethereum/chain/transaction/receipt-rlp.ts'
-import { contractAddressOf, recoverSender } from '#ethereum/chain/transaction/sender.ts'
-import { hasMessage } from '#ethereum/chain/transaction/system-types.ts'
-import type { Transaction } from '#ethereum/chain/transaction/transaction.ts'
+import { jsonList, jsonObject } from '#ethereum/chain/codec/json-fields.ts'
 import { EMPTY_TRIE_ROOT } from '#ethereum/chain/trie/trie-root.ts'
 import type { Clock } from '#base/io/clock.ts'
-import { type Hex, toHex } from '#base/lib/bytes.ts'
+import { TimeSlices } from '#base/io/time-slices.ts'
+import { inlineWorkers, mapConcurrently, type Workers } from '#base/io/workers.ts'
+import { type ByteList, concatAll, concatLists, itemsOf, sliceList } from '#base/lib/byte-list.ts'
+import { type Hex, releaseIfLong, toHex } from '#base/lib/bytes.ts'
 import { Fault, unlessFault } from '#base/lib/fault.ts'
 import { quantityText } from '#ethereum/rpc/encode/encode.ts'
-import {
-  changesFrom,
-  isSameJson,
-  ownBlock,
-  ownHeader,
-  ownLog,
-  ownReceipt,
-  ownTransaction,
-} from '#ethereum/rpc/encode/opaque-json.ts'
+import { checkIsOfBlock, checkOrder, type ListName, withoutSurplus } from './listed-hashes.ts'
+import { type ComparedBatch, type EncodedReceipts, OPAQUE_TASKS, type ProvenBody } from './opaque-tasks.ts'
+import { type JsonItems, type JsonSlice, splitList } from './unparsed-response.ts'
 
-/** The longest time for which transactions are processed without yielding to other tasks. */
-const SLICE_MS = 5
 /** The most ommers that a block may have (Yellow Paper §11.1). */
 const OMMERS_MAX = 2
-/** The number of a receipt's logs that are processed between two chances to yield. */
-const LOGS_PER_PAUSE = 256
 /** The most contradicting fields that are reported for one block. */
 const IGNORED_MAX = 100
 /**
- * The deepest nesting that is accepted in the node's JSON, because comparing and serializing it are
- * recursive.
+ * A batch ends with the transaction at which it reaches either limit. It then takes a few milliseconds, and its objects
+ * die in the young generation.
  */
-const DEPTH_MAX = 64
-const HASH = /^0x[\da-f]{64}$/i
-const NO_SENDER = new Uint8Array(20)
+const BATCH_MAX = { transactions: 64, jsonBytes: 256 * 1024 }
 
 export interface OpaqueBlock {
-  readonly frame: BlockFrame & Pick<Frame, 'senders'>
+  readonly block: FlatBlock
+  /** Whether it has a header field, body element, transaction or receipt of unknown layout. */
+  readonly hasUnknownParts: boolean
   /** Fields of the node's JSON that contradict proven ones, such as `transaction.value`. */
   readonly ignored: readonly string[]
 }
 
 export interface OpaqueBlockDeps {
-  /** Calls a method of the node. Resolves with null or undefined if it has no result, as for a method it lacks. */
+  /**
+   * Calls a method of the node. Resolves with null or undefined if it has no result, as for a method it lacks. The
+   * result may be an `UnparsedResponse`.
+   */
   readonly call: (method: string, params: readonly unknown[]) => Promise<unknown>
   readonly clock: Pick<Clock, 'nowMs' | 'sleep'>
+  /** Without them, all work is done on this thread, in time slices. */
+  readonly workers?: Workers<typeof OPAQUE_TASKS> | undefined
 }
 
 /**
- * Fetches and proves the block with this hash, as a frame that is marked `withoutRules`.
+ * Fetches and proves the block with this hash, and marks it `withoutRules`.
  *
  * @returns undefined if the node does not have the block or its receipts
  * @throws Fault chain/malformed or another chain/* if a response is invalid or does not prove, and the errors of `call`
  */
-export async function fetchOpaqueBlock(
-  hash: BlockHash,
-  deps: OpaqueBlockDeps,
-): Promise<OpaqueBlock | undefined> {
-  const results = await Promise.all([
-    deps.call('eth_getBlockByHash', [hash, true]),
-    ...['eth_getBlockReceipts', 'eth_getHeaderByHash', 'debug_getRawBlock'].map((method) =>
-      deps.call(method, [hash]),
-    ),
-  ])
-  const [blockResult, receiptsResult, headerResult, rawBlock] = results
-  if (isAbsent(blockResult)) return undefined
-
-  if (isDeeperThan(results, DEPTH_MAX))
-    throw new Fault('chain/malformed', `JSON has more than ${DEPTH_MAX} levels of nesting`)
-
-  // Prove the body, and pair each of its transactions with the node's JSON for it and for its receipt.
-  const json = jsonObject(blockResult, 'a block')
-  const { body, lacksWithdrawals } = await provenBody(hash, { json, raw: rawBlock }, deps)
-  if (isAbsent(receiptsResult) && body.transactions.length > 0) return undefined
-  const listed = {
-    transactions: listedFor(body, json['transactions'], 'hash'),
-    receipts: listedFor(body, receiptsResult, 'transactionHash'),
-  }
-  const client = { transactions: listed.transactions.own, receipts: listed.receipts.own }
-  const uncommitted = [...new Set([...listed.transactions.others, ...listed.receipts.others])]
-
-  // Request the raw receipts only if the JSON does not prove, because reth computes every bloom again for them.
-  const receipts =
-    unlessFault(() => provenReceipts(body, { json: client.receipts, raw: undefined })) ??
-    provenReceipts(body, { json: client.receipts, raw: await deps.call('debug_getRawReceipts', [hash]) })
-
-  const pause = createPause(deps.clock)
-  const { block, senders } = await withSenders(body, client.transactions, pause)
-
-  // Record how the node's JSON differs from the JSON that the proven data yields.
-  const ignored = new Set<string>()
-  const ignore: Ignore = (what) => (name) => {
-    if (ignored.size < IGNORED_MAX) ignored.add(`${what}.${name}`)
-  }
-  const ofBlock = lacksWithdrawals ? {} : blockChanges(block, json, ignore('block'))
-  // The frame also lacks the withdrawals if the node lists some that the decoded body does not have, because
-  // their layout is unknown.
-  const omitsWithdrawals = ignored.has('block.withdrawals') && hasRenamedRoot(block, json)
-  const clientJson: ClientJson = {
-    block: ofBlock,
-    header: headerChanges(block, { header: headerResult, block: json }, ignore('header')),
-    ...(await transactionChanges({ block, receipts }, client, { ignore, pause })),
-    ...(uncommitted.length > 0 && { uncommitted }),
-    ...((lacksWithdrawals || omitsWithdrawals) && { lacksWithdrawals: true }),
-  }
-
-  checkClientJsonSize(clientJson)
-  return { frame: { block, receipts, senders, withoutRules: true, clientJson }, ignored: [...ignored] }
+export function fetchOpaqueBlock(hash: BlockHash, deps: OpaqueBlockDeps): Promise<OpaqueBlock | undefined> {
+  return new BlockFetch(hash, deps).run()
 }
 
-/**
- * Returns whether the body has extra elements that may be withdrawals in an unknown layout, and the block's
- * JSON has their root under any field name.
- */
-function hasRenamedRoot(block: SenderlessBlock, json: JsonObject): boolean {
-  const root = block.withdrawals === undefined && block.extraElements && rootOfUnknownList(block)
-  return root instanceof Uint8Array && Object.values(json).includes(toHex(root))
+/** The node's transactions or receipts as JSON, and for each transaction of the body, the index of its item. */
+interface Paired {
+  readonly items: JsonItems
+  readonly indexes: readonly number[]
+  /** The hashes of the items that the body lacks. */
+  readonly others: readonly Hex[]
 }
 
-/**
- * Pairs the node's transactions or receipts with the transactions of the body. Returns them as `own`, and the
- * hashes of any that the body lacks as `others`.
- *
- * @throws Fault chain/malformed if they are of another block or in another order, because their unproven
- * fields would then be attached to the wrong transaction
- */
-function listedFor(
-  { header, transactions }: SenderlessBlock,
-  value: unknown,
-  hashName: 'hash' | 'transactionHash',
-): { readonly own: readonly JsonObject[]; readonly others: readonly Hex[] } {
-  const what = hashName === 'hash' ? 'transactions' : 'receipts'
-  const own = jsonList(value ?? [], what).map((one) => jsonObject(one, what))
-  if (own.length < transactions.length)
-    throw new Fault('chain/malformed', `JSON has ${own.length} ${what}, not ${transactions.length}`)
-  for (const one of own) checkIsOfBlock(one['blockHash'], header.hash, what)
+/** The fetch of one block. */
+class BlockFetch {
+  readonly #hash: BlockHash
+  readonly #call: OpaqueBlockDeps['call']
+  readonly #workers: Workers<typeof OPAQUE_TASKS>
+  readonly #slices: TimeSlices
 
-  const hashes = transactions.map(({ hash }) => toHex(hash))
-  const committed = new Set(hashes)
-
-  // Remove the surplus entries, which no root commits to, starting from the end.
-  const others: Hex[] = []
-  for (let i = own.length - 1; i >= 0 && own.length > hashes.length; i--) {
-    const hash = jsonHash(own[i]?.[hashName], hashName)
-    if (committed.has(hash)) continue
-    others.unshift(hash)
-    own.splice(i, 1)
+  constructor(hash: BlockHash, { call, clock, workers }: OpaqueBlockDeps) {
+    this.#hash = hash
+    this.#call = call
+    this.#workers = workers ?? inlineWorkers(OPAQUE_TASKS)
+    this.#slices = new TimeSlices(clock)
   }
 
-  // Check the order of the remaining entries. A hash that the body lacks is allowed once, because a node may hash a
-  // transaction of an unknown type differently.
-  const seen = new Set<Hex>()
-  for (const [i, one] of own.entries()) {
-    const hash = hashIn(one[hashName])
-    const isMisplaced = hash && hash !== hashes[i] && (committed.has(hash) || seen.has(hash))
-    if (i >= hashes.length || isMisplaced)
-      throw new Fault('chain/malformed', `JSON has the ${what} in another order, or one of them twice`)
-    if (hash !== undefined) seen.add(hash)
+  async run(): Promise<OpaqueBlock | undefined> {
+    const [fetched, raw] = await Promise.all([this.#fetchBody(), this.#fetchReceipts()])
+    if (fetched === undefined) return undefined
+
+    const { proven, json, items } = fetched
+    const { body } = proven
+    if (isAbsent(raw.json.rest) && body.transactions.lengths.length > 0) return undefined
+
+    // Pair each transaction of the body with the node's JSON for it and for its receipt.
+    const transactions = await this.#pair(body, 'transactions', { rest: json['transactions'], items })
+    const listed = await this.#pair(body, 'receipts', raw.json)
+    const receipts = await this.#proveReceipts(body, raw.encoded, listed)
+
+    const batches = await this.#compare(body, receipts, { transactions, receipts: listed })
+    transactions.items.release()
+    listed.items.release()
+
+    const uncommitted = [...new Set([...transactions.others, ...listed.others])]
+    const changes = { ...proven.changes, ...(uncommitted.length > 0 && { uncommitted }) }
+    return {
+      block: joinBatches(body, { receipts: receipts.list, batches, changes }),
+      hasUnknownParts: proven.hasUnknownParts || batches.some(({ hasRawReceipt }) => hasRawReceipt),
+      ignored: [...new Set([proven, ...batches].flatMap(({ ignored }) => ignored))].slice(0, IGNORED_MAX),
+    }
   }
 
-  return { own, others }
+  /** Fetches the block, and proves its body. Returns undefined if the node does not have it. */
+  async #fetchBody() {
+    const hash = this.#hash
+    const [{ rest, items }, header, raw] = await Promise.all([
+      this.#fetchList('eth_getBlockByHash', [hash, true], 'transactions'),
+      this.#fetchList('eth_getHeaderByHash', [hash], 'transactions'),
+      this.#call('debug_getRawBlock', [hash]),
+    ])
+    if (isAbsent(rest)) return undefined
+
+    const json = jsonObject(rest, 'a block')
+    checkIsOfBlock(json['hash'], hash, 'fields')
+    const named = jsonList(json['uncles'] ?? [], 'uncles').slice(0, OMMERS_MAX)
+    const ommers = await Promise.all(
+      named.map((_, i) => this.#call('eth_getUncleByBlockHashAndIndex', [hash, `0x${i}`])),
+    )
+
+    const forms = { hash, json, header: header.rest, raw, ommers }
+    return { proven: await this.#proveBody(forms, items), json, items }
+  }
+
+  /**
+   * Proves the body against the header. If the chain has redefined `withdrawalsRoot`, the body is proven without its
+   * withdrawals, and `lacksWithdrawals` is set in its changes.
+   */
+  async #proveBody(
+    forms: Omit<Parameters<typeof OPAQUE_TASKS.proveBody>[0], 'transactions'>,
+    items: JsonItems,
+  ): Promise<ProvenBody> {
+    // Try the raw block alone first, which saves parsing all transactions in one task.
+    const byRaw = isAbsent(forms.raw) ? undefined : this.#workers.run('proveBody', forms)
+    const proven = await byRaw?.catch(ignoreChainFault)
+    if (proven !== undefined) return proven
+
+    const all = { ...forms, transactions: items.slice([...items.sizes.keys()]) }
+    try {
+      return await this.#workers.run('proveBody', all)
+    } catch (error) {
+      // Try again without the withdrawals. Accept the result only if an adjacent block's withdrawals also fail
+      // to match their root.
+      ignoreChainFault(error)
+      const partial = await this.#workers
+        .run('proveBody', { ...all, lacksWithdrawals: true })
+        .catch(ignoreChainFault)
+      if (partial === undefined || !(await this.#hasRedefinedWithdrawals(partial.body.header.number)))
+        throw error
+      return partial
+    }
+  }
+
+  /**
+   * Returns whether the withdrawals of the previous or the next block also fail to match their root. In a
+   * single block, a redefined root cannot be told from wrong withdrawals, but a fork affects consecutive
+   * blocks.
+   */
+  async #hasRedefinedWithdrawals(number: number): Promise<boolean> {
+    for (const neighbour of [number - 1, number + 1]) {
+      if (neighbour < 1) continue
+      const { rest } = await this.#fetchList(
+        'eth_getBlockByNumber',
+        [quantityText(neighbour), false],
+        'transactions',
+      )
+      if (isAbsent(rest)) continue
+
+      const { withdrawals, withdrawalsRoot: root } = jsonObject(rest, 'a block')
+      if (isAbsent(root) && isAbsent(withdrawals)) continue
+      const list = unlessFault(() => jsonList(withdrawals ?? [], 'withdrawals').map(withdrawalFromJson))
+      if (list === undefined || toHex(withdrawalsRoot(list)) !== (root ?? EMPTY_TRIE_ROOT)) return true
+    }
+    return false
+  }
+
+  /** Fetches the receipts in both forms. One follows the other, so that only one response is in memory at a time. */
+  async #fetchReceipts() {
+    const encoded = await orProblem('debug_getRawReceipts', this.#fetchRawReceipts())
+    return { encoded, json: await this.#fetchList('eth_getBlockReceipts', [this.#hash]) }
+  }
+
+  async #fetchRawReceipts(): Promise<EncodedReceipts | string> {
+    const { rest, items } = await this.#fetchList('debug_getRawReceipts', [this.#hash])
+    if (isAbsent(rest)) return 'debug_getRawReceipts is not served'
+
+    jsonList(rest, 'raw receipts')
+    const indexes = [...items.sizes.keys()]
+    const parts = await this.#inBatches([{ items, indexes }], ([raw]) =>
+      this.#workers.run('decodeRawReceipts', raw as JsonSlice),
+    )
+    items.release()
+    return joinReceipts(parts)
+  }
+
+  /**
+   * Returns the raw receipts if they match the header, and otherwise those that the JSON yields.
+   *
+   * @param raw the raw receipts, or why there are none
+   */
+  async #proveReceipts(
+    body: FlatBody,
+    raw: EncodedReceipts | string,
+    json: Paired,
+  ): Promise<EncodedReceipts> {
+    const rawProblem =
+      typeof raw === 'string' ? raw : await this.#problemOf('debug_getRawReceipts', body, raw)
+    if (typeof raw !== 'string' && rawProblem === undefined) return raw
+
+    const types = itemsOf(body.transactions).map(envelopeType)
+    const encoding = this.#inBatches([json], ([receipts], from, to) =>
+      this.#workers.run('encodeJsonReceipts', {
+        receipts: receipts as JsonSlice,
+        types: types.slice(from, to),
+      }),
+    )
+    const rebuilt = await orProblem('JSON', encoding.then(joinReceipts))
+    const problem = typeof rebuilt === 'string' ? rebuilt : await this.#problemOf('JSON', body, rebuilt)
+    if (typeof rebuilt !== 'string' && problem === undefined) return rebuilt
+    throw new Fault('chain/malformed', `cannot prove the block: ${rawProblem}; ${problem}`)
+  }
+
+  /** Checks receipts against the header, and describes the first mismatch. */
+  async #problemOf(form: string, body: FlatBody, { list }: EncodedReceipts): Promise<string | undefined> {
+    const root = await this.#workers.run('receiptsRoot', list)
+    const difference: Difference | undefined =
+      compareField('receiptsRoot', toHex(root), toHex(body.header.receiptsRoot)) ??
+      compareField('number of receipts', list.lengths.length, body.transactions.lengths.length)
+    return (
+      difference && `by ${form}, ${difference.field} is ${difference.computed}, not ${difference.expected}`
+    )
+  }
+
+  /**
+   * Pairs the items of one of the node's lists with the transactions of the body. `#compare` checks their order.
+   *
+   * @throws Fault chain/malformed
+   */
+  async #pair(
+    body: FlatBody,
+    name: ListName,
+    { rest, items }: Awaited<ReturnType<typeof splitList>>,
+  ): Promise<Paired> {
+    jsonList(rest ?? [], name)
+    const count = body.transactions.lengths.length
+    const indexes = [...items.sizes.keys()]
+    if (indexes.length === count) return { items, indexes, others: [] }
+    if (indexes.length < count)
+      throw new Fault('chain/malformed', `JSON has ${indexes.length} ${name}, not ${count}`)
+
+    const hashes = await this.#inBatches([{ items, indexes }], ([slice]) =>
+      this.#workers.run('listHashes', { name, hash: this.#hash, slice: slice as JsonSlice }),
+    )
+    return { items, ...withoutSurplus(name, hashes.flat(), body.hashes) }
+  }
+
+  /** Recovers the senders, and compares the node's JSON with the proven transactions and receipts. */
+  async #compare(
+    body: FlatBody,
+    receipts: EncodedReceipts,
+    json: Record<ListName, Paired>,
+  ): Promise<ComparedBatch[]> {
+    // Batches begin in order, so each can count its first log's index from the previous one's.
+    let firstLogIndex = 0
+    const batches = await this.#inBatches([json.transactions, json.receipts], async (slices, from, to) => {
+      const batch = {
+        header: body.header,
+        firstIndex: from,
+        firstLogIndex,
+        gasBefore: receipts.cumulativeGas[from - 1] ?? 0n,
+        transactions: sliceList(body.transactions, from, to),
+        hashes: body.hashes.slice(32 * from, 32 * to),
+        receipts: sliceList(receipts.list, from, to),
+        json: { transactions: slices[0] as JsonSlice, receipts: slices[1] as JsonSlice },
+      }
+      for (const count of receipts.logCounts.slice(from, to)) firstLogIndex += count
+
+      const compared = await this.#workers.run('compareBatch', batch)
+      releaseIfLong(batch.receipts.bytes)
+      return compared
+    })
+
+    for (const name of ['transactions', 'receipts'] as const)
+      checkOrder(
+        name,
+        batches.flatMap(({ otherHashes }) => otherHashes[name]),
+        body.hashes,
+      )
+    return batches
+  }
+
+  /** Calls a method, and separates the items of the list in its result from the rest. */
+  async #fetchList(method: string, params: readonly unknown[], field?: string): ReturnType<typeof splitList> {
+    return splitList(await this.#call(method, params), field, this.#slices)
+  }
+
+  /**
+   * Cuts lists of equal length into batches, and calls `work` for each in order, with its slice of each list. Only as
+   * many slices exist at a time as keep the workers busy.
+   */
+  #inBatches<Result>(
+    lists: readonly Pick<Paired, 'items' | 'indexes'>[],
+    work: (slices: readonly JsonSlice[], from: number, to: number) => Promise<Result>,
+  ): Promise<Result[]> {
+    return mapConcurrently(batchesOf(lists), 2 * this.#workers.count(), async ({ from, to }) => {
+      const slices = lists.map(({ items, indexes }) => items.slice(indexes.slice(from, to)))
+      const result = await work(slices, from, to)
+
+      for (const slice of slices) if (slice instanceof Uint8Array) releaseIfLong(slice)
+      if (this.#slices.isOver()) await this.#slices.pause()
+      return result
+    })
+  }
 }
 
-function checkIsOfBlock(named: unknown, hash: BlockHash, what: string): void {
-  if ((hashIn(named) ?? hash) !== hash)
-    throw new Fault('chain/malformed', `JSON has the ${what} of another block, ${hashIn(named)}`)
+/** Divides the indexes of lists of equal length into ranges. */
+function batchesOf(lists: readonly Pick<Paired, 'items' | 'indexes'>[]): { from: number; to: number }[] {
+  const count = lists[0]?.indexes.length ?? 0
+  const batches = []
+  let from = 0
+  let bytes = 0
+
+  for (let to = 1; to <= count; to++) {
+    for (const { items, indexes } of lists) bytes += items.sizes[indexes[to - 1] as number] as number
+    if (to < count && to - from < BATCH_MAX.transactions && bytes < BATCH_MAX.jsonBytes) continue
+
+    batches.push({ from, to })
+    from = to
+    bytes = 0
+  }
+  return batches
 }
 
-function hashIn(value: unknown): Hex | undefined {
-  return typeof value === 'string' && HASH.test(value) ? (value.toLowerCase() as Hex) : undefined
+function joinReceipts(parts: readonly EncodedReceipts[]): EncodedReceipts {
+  const list = concatLists(parts.map((part) => part.list))
+  for (const part of parts) releaseIfLong(part.list.bytes)
+
+  return {
+    list,
+    logCounts: parts.flatMap(({ logCounts }) => logCounts),
+    cumulativeGas: parts.flatMap(({ cumulativeGas }) => cumulativeGas),
+  }
 }
 
-/** Returns the function that reports a contradicting field of a kind of object. */
-type Ignore = (what: string) => (name: string) => void
-/** Returns a promise to await if the current time slice is used up, and otherwise undefined. */
-type Pause = () => Promise<void> | undefined
+/** Assembles the block. @throws Fault chain/malformed if the node adds too much to it */
+function joinBatches(
+  body: FlatBody,
+  parts: {
+    readonly receipts: ByteList
+    readonly batches: readonly ComparedBatch[]
+    readonly changes: Omit<ClientJson, 'transactions' | 'receipts' | 'logs'>
+  },
+): FlatBlock {
+  const { receipts, batches } = parts
+  const changes = batches.map((batch) => batch.changes)
+  return {
+    ...body,
+    hashes: concatAll(batches.map(({ hashes }) => hashes)),
+    senders: concatAll(batches.map(({ senders }) => senders)),
+    areSendersClaimed: batches.some(({ areSendersClaimed }) => areSendersClaimed),
+    receipts,
+    logCount: changes.reduce((sum, { logCount }) => sum + logCount, 0),
+    withoutRules: true,
+    clientJson: joinClientJson(parts.changes, changes),
+  }
+}
+
+/** Converts the fault of a form that cannot be decoded into its description. */
+async function orProblem<T>(form: string, decoding: Promise<T>): Promise<T | string> {
+  try {
+    return await decoding
+  } catch (error) {
+    ignoreChainFault(error)
+    return `by ${form}, ${(error as Fault).message}`
+  }
+}
+
+/** Rethrows any error except that of a response which is malformed or does not prove. */
+function ignoreChainFault(error: unknown): undefined {
+  if (error instanceof Fault && error.code.startsWith('chain/')) return undefined
+  throw error
+}
 
 function isAbsent(result: unknown): boolean {
   return result === undefined || result === null
-}
-
-function isDeeperThan(value: unknown, levels: number): boolean {
-  if (typeof value !== 'object' || value === null) return false
-  return levels === 0 || Object.values(value).some((inner) => isDeeperThan(inner, levels - 1))
-}
-
-function createPause(clock: OpaqueBlockDeps['clock']): Pause {
-  let untilMs = clock.nowMs() + SLICE_MS
-  return () => {
-    if (clock.nowMs() < untilMs) return undefined
-    return clock.sleep(0).then(() => {
-      untilMs = clock.nowMs() + SLICE_MS
-    })
-  }
-}
-
-/**
- * Decodes the block's body and proves it against the header. If the chain has redefined `withdrawalsRoot`, the body is
- * proven without its withdrawals, and `lacksWithdrawals` is set.
- */
-async function provenBody(
-  hash: BlockHash,
-  { json, raw }: { readonly json: JsonObject; readonly raw: unknown },
-  { call }: OpaqueBlockDeps,
-): Promise<{ readonly body: SenderlessBlock; readonly lacksWithdrawals?: true }> {
-  checkIsOfBlock(json['hash'], hash, 'fields')
-  const named = jsonList(json['uncles'] ?? [], 'uncles').slice(0, OMMERS_MAX)
-  const ommers = await Promise.all(
-    named.map((_, i) => call('eth_getUncleByBlockHashAndIndex', [hash, `0x${i}`])),
-  )
-
-  const prove = (kept: (body: SenderlessBlock) => SenderlessBlock, lacks?: { lacksWithdrawals: true }) =>
-    firstProven(
-      'debug_getRawBlock',
-      {
-        raw: isAbsent(raw)
-          ? undefined
-          : () => kept(anyBlockFromRlp(decodeRlp(jsonBytes(raw, 'a raw block')))),
-        json: () => kept({ ...blockFromJson(json, hash), ommers: ommers.map((one) => headerFromJson(one)) }),
-      },
-      (body) =>
-        compareField('hash', body.header.hash, hash) ??
-        opaqueBodyDifference(body, { block: blockChanges(body, json, () => {}), ...lacks }),
-    )
-
-  try {
-    return { body: prove((body) => body) }
-  } catch (error) {
-    // Try again without the withdrawals. Accept the result only if an adjacent block's withdrawals also fail
-    // to match their root.
-    const lacks = { lacksWithdrawals: true } as const
-    const body = unlessFault(() =>
-      prove(({ header, transactions, ommers }) => ({ header, transactions, ommers }), lacks),
-    )
-    if (body === undefined || !(await hasRedefinedWithdrawals(body.header.number, call))) throw error
-    return { body, ...lacks }
-  }
-}
-
-/**
- * Returns whether the withdrawals of the previous or the next block also fail to match their root. In a
- * single block, a redefined root cannot be told from wrong withdrawals, but a fork affects consecutive
- * blocks.
- */
-async function hasRedefinedWithdrawals(number: number, call: OpaqueBlockDeps['call']): Promise<boolean> {
-  for (const neighbour of [number - 1, number + 1]) {
-    const json = neighbour < 1 ? null : await call('eth_getBlockByNumber', [quantityText(neighbour), false])
-    if (isAbsent(json)) continue
-
-    const { withdrawals, withdrawalsRoot: root } = jsonObject(json, 'a block')
-    if (isAbsent(root) && isAbsent(withdrawals)) continue
-    const list = unlessFault(() => jsonList(withdrawals ?? [], 'withdrawals').map(withdrawalFromJson))
-    if (list === undefined || toHex(withdrawalsRoot(list)) !== (root ?? EMPTY_TRIE_ROOT)) return true
-  }
-  return false
-}
-
-/** Decodes the receipts, and proves them against the header. */
-function provenReceipts(
-  body: SenderlessBlock,
-  { json, raw }: { readonly json: readonly JsonObject[]; readonly raw: unknown },
-): Receipt[] {
-  const decode = (bytes: unknown): Receipt => decodeAnyReceipt(jsonBytes(bytes, 'a raw receipt'))
-  return firstProven(
-    'debug_getRawReceipts',
-    {
-      raw: isAbsent(raw) ? undefined : () => jsonList(raw, 'raw receipts').map(decode),
-      json: () => body.transactions.map((one, i) => receiptFromJson(json[i], envelopeType(one.raw))),
-    },
-    (receipts) =>
-      opaqueReceiptsDifference(body, receipts) ??
-      compareField('number of receipts', receipts.length, body.transactions.length),
-  )
-}
-
-/** Decodes the raw form, or else the JSON, and returns the first in which `check` finds no difference. */
-function firstProven<T>(
-  rawMethod: string,
-  forms: { readonly raw: (() => T) | undefined; readonly json: () => T },
-  check: (decoded: T) => Difference | undefined,
-): T {
-  const problems = forms.raw === undefined ? [`${rawMethod} is not served`] : []
-  for (const [name, decode] of [
-    [rawMethod, forms.raw],
-    ['JSON', forms.json],
-  ] as const) {
-    if (decode === undefined) continue
-    try {
-      const decoded = decode()
-      const difference = check(decoded)
-      if (difference === undefined) return decoded
-      problems.push(`by ${name}, ${difference.field} is ${difference.computed}, not ${difference.expected}`)
-    } catch (error) {
-      if (!(error instanceof Fault)) throw error
-      problems.push(`by ${name}, ${error.message}`)
-    }
-  }
-
-  throw new Fault('chain/malformed', `cannot prove the block: ${problems.join('; ')}`)
-}
-
-/**
- * Adds the senders to a body. If a sender cannot be recovered from a transaction's bytes, it is taken from
- * the node's JSON, and the block's senders count as `claimed`. The hash also comes from that JSON if Drover
- * cannot read the transaction's fields, because the chain's rules then define it.
- */
-async function withSenders(
-  body: SenderlessBlock,
-  client: readonly JsonObject[],
-  pause: Pause,
-): Promise<Pick<Frame, 'block' | 'senders'>> {
-  const transactions: Transaction[] = []
-  const senders: Address[] = []
-  let isClaimed = false
-  for (const [i, transaction] of body.transactions.entries()) {
-    await pause()
-    const claimed = (name: string, length: number) =>
-      unlessFault(() => jsonFixed(client[i]?.[name], length, name))
-
-    // Frontier rules accept every signature that a later fork does.
-    const recovered = recoverSender(transaction, 'frontier')
-    isClaimed ||= recovered === undefined
-    senders.push(recovered ?? claimed('from', 20) ?? NO_SENDER)
-
-    const hash = hasMessage(transaction) ? undefined : claimed('hash', 32)
-    transactions.push(hash === undefined ? transaction : { ...transaction, hash })
-  }
-
-  return { block: { ...body, transactions, senders }, senders: isClaimed ? 'claimed' : 'recovered' }
-}
-
-/** Returns how the node's JSON for the block differs from ours, apart from the transactions. */
-function blockChanges(body: SenderlessBlock, json: JsonObject, ignore: (name: string) => void): FieldChanges {
-  return changesFrom(ownBlock({ ...body, size: blockSize(body) }), { ...json, transactions: [] }, ignore)
-}
-
-/**
- * Returns how the node's JSON for the header differs from ours. If the node serves no headers, its JSON for
- * the block is used, without the fields of the body.
- */
-function headerChanges(
-  { header }: Block,
-  results: { readonly header: unknown; readonly block: JsonObject },
-  ignore: (name: string) => void,
-): FieldChanges {
-  const { size: _size, ...ofBlock } = results.block
-  const json = isAbsent(results.header) ? ofBlock : jsonObject(results.header, 'a header')
-  checkIsOfBlock(json['hash'], header.hash, 'header')
-  const { transactions: _transactions, uncles: _uncles, withdrawals: _withdrawals, ...fields } = json
-  return changesFrom(ownHeader(header), fields, ignore)
-}
-
-/** Returns how the node's JSON for each transaction, receipt and log differs from ours. */
-async function transactionChanges(
-  { block, receipts }: BlockFrame,
-  client: Readonly<Record<'transactions' | 'receipts', readonly JsonObject[]>>,
-  { ignore, pause }: { readonly ignore: Ignore; readonly pause: Pause },
-): Promise<Pick<ClientJson, 'transactions' | 'receipts' | keyof LogChanges>> {
-  const changes = { transactions: new Array<FieldChanges>(), receipts: new Array<FieldChanges>() }
-  const eachLog: FieldChanges[] = []
-
-  for (const [index, receipt] of receipts.entries()) {
-    await pause()
-    const transaction = block.transactions[index] as Transaction
-    const sender = block.senders[index] as Address
-    const position = { header: block.header, transaction, sender, index }
-    const theirs = { transaction: client.transactions[index] ?? {}, receipt: client.receipts[index] ?? {} }
-    changes.transactions.push(
-      changesFrom(ownTransaction(position, receipt.extra), theirs.transaction, ignore('transaction')),
-    )
-
-    const contractAddress = contractAddressOf(transaction, sender, receipt)
-    const gasUsed = receipt.cumulativeGasUsed - (receipts[index - 1]?.cumulativeGasUsed ?? 0n)
-    const own = ownReceipt({
-      ...position,
-      receipt: {
-        ...receipt,
-        gasUsed,
-        firstLogIndex: eachLog.length,
-        ...(contractAddress && { contractAddress }),
-      },
-    })
-
-    const ownLogs = own.json['logs'] as readonly JsonObject[]
-    changes.receipts.push(changesFrom(own, { ...theirs.receipt, logs: ownLogs }, ignore('receipt')))
-
-    // Ignore a log field that contradicts the proven one. But reject the block if the receipt does not begin
-    // with Ethereum's four fields, because its logs were then only recognised by their shape.
-    const contradict = receipt.raw && bloomIn(receipt.raw) === undefined ? rejectLogs(index) : ignore('log')
-    const theirLogs = jsonList(theirs.receipt['logs'] ?? [], 'logs')
-    const isPaired = theirLogs.length === ownLogs.length
-    if (!isPaired) contradict('count')
-    for (const [i, log] of ownLogs.entries()) {
-      if (i % LOGS_PER_PAUSE === LOGS_PER_PAUSE - 1) await pause()
-      eachLog.push(isPaired ? changesFrom(ownLog(log), jsonObject(theirLogs[i], 'a log'), contradict) : {})
-    }
-  }
-
-  // Record the changes once if they are the same for all logs, and otherwise for each log.
-  const [logs = {}] = eachLog
-  const areLogsAlike = eachLog.every((one) => isSameJson(logs, one))
-  return areLogsAlike ? { ...changes, logs } : { ...changes, logs: {}, eachLog }
-}
-
-/**
- * Returns a handler for contradicting log fields that rejects the block. It is for a receipt of unknown
- * layout, in which logs are recognised only by their shape, so the node's JSON must confirm them.
- */
-function rejectLogs(index: number): (name: string) => never {
-  return (name) => {
-    throw new Fault(
-      'chain/malformed',
-      `the logs found in receipt ${index} differ from its JSON in their ${name}`,
-    )
-  }
 }

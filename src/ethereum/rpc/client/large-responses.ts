@@ -4,7 +4,7 @@
  */
 import type { MemoryCheck } from '#base/io/memory-guard.ts'
 import type { MessageSink } from '#base/io/net/http.ts'
-import { joinParts } from '#base/lib/bytes.ts'
+import { concatAll } from '#base/lib/byte-list.ts'
 import { Fault } from '#base/lib/fault.ts'
 
 /**
@@ -30,6 +30,16 @@ const OPEN_LIST = 0x5b
 const CLOSE_LIST = 0x5d
 const OPEN_OBJECT = 0x7b
 const CLOSE_OBJECT = 0x7d
+/** The bytes that `splitJson` reports as punctuation, and the highest one of white space. */
+export const JSON_BYTE = {
+  comma: COMMA,
+  colon: COLON,
+  openList: OPEN_LIST,
+  closeList: CLOSE_LIST,
+  openObject: OPEN_OBJECT,
+  closeObject: CLOSE_OBJECT,
+  space: 0x20,
+} as const
 const decoder = new TextDecoder()
 
 /** How large a response may grow. */
@@ -76,7 +86,7 @@ export function parseInPieces(onValue: (value: unknown) => void): MessageSink {
     write: (piece) => void pieces.push(piece),
     punctuation(byte) {
       const values = open.at(-1) as unknown[]
-      const value = parse(pieces.splice(0))
+      const value = parsePieces(pieces.splice(0))
       if (value !== undefined) values.push(value)
 
       if (byte === OPEN_LIST || byte === OPEN_OBJECT) open.push([])
@@ -115,7 +125,7 @@ export function extractResult(result: MessageSink): MessageSink {
       pieces.push(piece)
     },
     punctuation(byte) {
-      const value = parse(pieces.splice(0))
+      const value = parsePieces(pieces.splice(0))
       if (name === 'error' && value !== null) throw tooLarge('the server has not completed it')
       name = byte === COLON ? value : undefined
       if (name === 'result') results++
@@ -139,7 +149,10 @@ export function countLogs(piece: Uint8Array): number {
  * `out.punctuation`, and the bytes between them to `out.write`. At depth 1, `{"a":[1,2]}` has the punctuation
  * `{`, `:` and `}`, and the bytes `"a"` and `[1,2]`.
  */
-function splitJson(depthMax: number, out: MessageSink & { punctuation(byte: number): void }): MessageSink {
+export function splitJson(
+  depthMax: number,
+  out: MessageSink & { punctuation(byte: number): void },
+): MessageSink {
   // The state between pieces. `skippedBytes` is 1 if the previous piece ended in a backslash, which escapes the
   // first byte of the next one.
   const state = { depth: 0, isInString: false, skippedBytes: 0 }
@@ -194,10 +207,10 @@ function splitJson(depthMax: number, out: MessageSink & { punctuation(byte: numb
   }
 }
 
-/** Parses the pieces as one JSON value. Returns undefined if they are only white space. */
-function parse(pieces: readonly Uint8Array[]): unknown {
+/** Parses the pieces as one JSON value. Returns undefined if they are only white space. @throws Fault net/protocol */
+export function parsePieces(pieces: readonly Uint8Array[]): unknown {
   try {
-    const text = decoder.decode(pieces.length === 1 ? pieces[0] : joinParts(pieces))
+    const text = decoder.decode(pieces.length === 1 ? pieces[0] : concatAll(pieces))
     return text.trim() === '' ? undefined : JSON.parse(text)
   } catch (cause) {
     throw malformed(cause)

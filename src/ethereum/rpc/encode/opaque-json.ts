@@ -10,14 +10,14 @@
  * overridden.
  */
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
-import type { FieldChanges, LogChanges } from '#ethereum/chain/block/client-json.ts'
+import { type FieldChanges, isSameJson, type LogChanges } from '#ethereum/chain/block/client-json.ts'
 import { envelopeType } from '#ethereum/chain/block/envelope.ts'
 import type { JsonObject } from '#ethereum/chain/codec/json-fields.ts'
 import { decodeRlp } from '#ethereum/chain/codec/rlp.ts'
 import { rlpList, rlpOfHex } from '#ethereum/chain/codec/rlp-fields.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import { OPTIONAL_HEADER_FIELDS } from '#ethereum/chain/header/header-rlp.ts'
-import { BLOOM_BYTES } from '#ethereum/chain/transaction/bloom.ts'
+import { BLOOM_BYTES, logsBloom } from '#ethereum/chain/transaction/bloom.ts'
 import type { Receipt } from '#ethereum/chain/transaction/receipt.ts'
 import { bloomIn } from '#ethereum/chain/transaction/receipt-rlp.ts'
 import { hasMessage, systemTypeOf } from '#ethereum/chain/transaction/system-types.ts'
@@ -66,27 +66,19 @@ export function changesFrom(own: OwnJson, client: JsonObject, ignore: (name: str
     return false
   }
 
-  const set = Object.keys(client)
-    .filter((name) => !isSameJson(fieldOf(own.json, name), client[name]) && isAllowed(name))
-    .map((name) => [name, client[name]])
-  const omit = Object.keys(own.json).filter((name) => !Object.hasOwn(client, name) && isAllowed(name))
-  return { ...(set.length > 0 && { set: Object.fromEntries(set) }), ...(omit.length > 0 && { omit }) }
-}
+  // Allocate nothing unless a field differs, because this runs for every log.
+  let set: [string, unknown][] | undefined
+  for (const name in client)
+    if (!isSameJson(fieldOf(own.json, name), client[name]) && isAllowed(name))
+      (set ??= []).push([name, client[name]])
 
-/** Compares two JSON values, whatever the order of their keys. */
-export function isSameJson(one: unknown, other: unknown): boolean {
-  if (one === other) return true
-  if (typeof one !== 'object' || typeof other !== 'object' || one === null || other === null) return false
-  if (Array.isArray(one) && Array.isArray(other))
-    return one.length === other.length && one.every((value, i) => isSameJson(value, other[i]))
+  let omit: string[] | undefined
+  for (const name in own.json) if (!Object.hasOwn(client, name) && isAllowed(name)) (omit ??= []).push(name)
 
-  const entries = Object.entries(one)
-  return (
-    Array.isArray(one) === Array.isArray(other) &&
-    entries.length === Object.keys(other).length &&
-    entries.every(([name, value]) => isSameJson(value, fieldOf(other as JsonObject, name)))
-  )
+  if (set === undefined && omit === undefined) return NO_CHANGES
+  return { ...(set && { set: Object.fromEntries(set) }), ...(omit && { omit }) }
 }
+const NO_CHANGES: FieldChanges = {}
 
 /** Encodes a header as the result of `eth_getHeaderBy*`. */
 export function ownHeader(header: Header): OwnJson {
@@ -174,9 +166,33 @@ export type OpaqueReceiptData = Omit<ReceiptData, 'blobGasPrice'>
 
 /** Encodes a receipt as the result of `eth_getTransactionReceipt`, with `logs` as Drover encodes them. */
 export function ownReceipt(data: OpaqueReceiptData): OwnJson {
-  const { transaction, receipt } = data
-  const json = receiptJson({ ...data, blobGasPrice: undefined })
+  return describeReceipt(data, receiptJson({ ...data, blobGasPrice: undefined }))
+}
 
+/** Encodes a receipt like `ownReceipt`, but with an empty list of logs. `ownLogs` yields those one at a time. */
+export function ownReceiptWithoutLogs(data: OpaqueReceiptData): OwnJson {
+  const { logs } = data.receipt
+  const json = receiptJson({ ...data, receipt: { ...data.receipt, logs: [] }, blobGasPrice: undefined })
+  if (logs.length > 0) json['logsBloom'] = toHex(logsBloom(logs))
+  return describeReceipt(data, json)
+}
+
+/** Yields the logs of `ownReceipt`, as `ownLog` describes them. */
+export function* ownLogs({ header, transaction, index, receipt }: OpaqueReceiptData): Generator<OwnJson> {
+  const [first] = receipt.logs
+  if (first === undefined) return
+
+  // Encode only the first log, and replace the fields in which the others differ.
+  let logIndex = receipt.firstLogIndex
+  const at = { transactionHash: transaction.hash, transactionIndex: index, logIndex }
+  const shared = logJson(first, createLogContext(header), at)
+  for (const { address, topics, data } of receipt.logs) {
+    const own = { address: toHex(address), topics: topics.map((topic) => toHex(topic)), data: toHex(data) }
+    yield ownLog({ ...shared, ...own, logIndex: quantityText(logIndex++) })
+  }
+}
+
+function describeReceipt({ transaction, receipt }: OpaqueReceiptData, json: JsonObject): OwnJson {
   const unproven = ['gasUsed', 'effectiveGasPrice', 'contractAddress']
   if (!hasMessage(transaction)) unproven.push('from', 'to', 'type')
   const reserved = ['status', 'root']

@@ -23,7 +23,7 @@ export const FRAME_SOURCES = {
 } as const
 export type ChangeSourceName = keyof typeof FRAME_SOURCES
 
-export interface ChangeSource {
+export interface ChangeSource<Claims = readonly AccountClaim[]> {
   readonly name: ChangeSourceName
   /** Returns false while the source is known not to work. */
   isOffered?(): boolean
@@ -42,15 +42,15 @@ export interface ChangeSource {
   fetch(
     block: BlockWithParent,
     signal: AbortSignal,
-  ): Promise<ProvenChanges | ClaimedChanges | Unavailable | 'gap'>
+  ): Promise<ProvenChanges | ClaimedChanges<Claims> | Unavailable | 'gap'>
 }
 
 /**
  * Changes that the node claims, and that are not proven yet. The trie of the master's local store can prove
  * them once the block's parent is the master's head.
  */
-export interface ClaimedChanges {
-  readonly claims: readonly AccountClaim[]
+export interface ClaimedChanges<Claims> {
+  readonly claims: Claims
   /** Proves them on the node's trie instead. Throws like `fetch`. */
   proveAtNode(): Promise<ProvenChanges | Unavailable>
 }
@@ -58,7 +58,10 @@ export interface ClaimedChanges {
 export interface BlockWithParent {
   readonly header: Header
   readonly parent: Header
-  readonly body: SenderlessBlock
+  readonly body: Pick<SenderlessBlock, 'ommers' | 'withdrawals'> & {
+    /** The first transaction and those of the chain's own types, which is all that sources read. It may have others too. */
+    readonly transactions: readonly { readonly type: number; readonly raw: Uint8Array }[]
+  }
 }
 
 export interface ProvenChanges {

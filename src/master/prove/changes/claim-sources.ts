@@ -26,6 +26,7 @@ import type { Clock } from '#base/io/clock.ts'
 import { CODE } from '#ethereum/rpc/server/errors.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import type { ChainNotifications } from '#master/client/chain-notifications.ts'
+import { unpackAccounts } from '#master/client/decode-notification.ts'
 import type { EngineClient } from '#master/client/engine-client.ts'
 import { fetchAccessList, isWritten } from '#master/client/fetch-access-list.ts'
 import { fetchOutcome, withNewCode } from '#master/client/fetch-outcome.ts'
@@ -41,7 +42,7 @@ import {
   unavailableFor,
 } from './change-source.ts'
 import { fetchLikelyKeys } from './fetch-hints.ts'
-import { TimeSlices } from './time-slices.ts'
+import { TimeSlices } from '#base/io/time-slices.ts'
 
 export interface ClaimSourceDeps {
   readonly clock: Clock
@@ -63,7 +64,7 @@ type FetchClaims = (block: BlockWithParent) => Promise<readonly AccountClaim[] |
  */
 type NodeFetcher = (unproven: UnprovenClaims) => Promise<readonly Uint8Array[]> | undefined
 
-type ClaimSourceName = 'notification' | 'bal' | 'outcome' | 'keys'
+export type ClaimSourceName = 'notification' | 'bal' | 'outcome' | 'keys'
 
 /**
  * Creates the four sources. They never report a gap, because the node may refuse a call for other reasons
@@ -73,7 +74,7 @@ export function createClaimSources(
   client: ExecutionClient,
   deps: ClaimSourceDeps,
 ): Readonly<Record<ClaimSourceName, ChangeSource>> {
-  const { heavy = client, engine, notifications, clock } = deps
+  const { heavy = client, engine, notifications } = deps
 
   const sourceOf = (name: ClaimSourceName, fetchClaims: FetchClaims): ChangeSource => ({
     name,
@@ -81,11 +82,8 @@ export function createClaimSources(
       const claims = await orReason(fetchClaims(block), signal)
       if ('unavailable' in claims) return claims
 
-      const proveAtNode = () => {
-        const fetchers = nodeFetchers(client, block, deps)
-        return orReason(prove(claims, block, { fetchers, slices: new TimeSlices(clock, signal) }), signal)
-      }
-      return deps.hasTrie?.() ? { claims, proveAtNode } : proveAtNode()
+      const proveThem = () => proveAtNode(claims, block, { ...deps, client, signal })
+      return deps.hasTrie?.() ? { claims, proveAtNode: proveThem } : proveThem()
     },
   })
 
@@ -93,7 +91,7 @@ export function createClaimSources(
     const accounts = (await notifications?.accountsOf(header)) ?? 'the master does not subscribe'
     return typeof accounts === 'string'
       ? { unavailable: accounts }
-      : withNewCode(client, accounts, header.hash)
+      : withNewCode(client, unpackAccounts(accounts), header.hash)
   })
 
   return {
@@ -109,6 +107,20 @@ export function createClaimSources(
       fetch: (block, signal) => orReason(proveByKeys(client, block, { ...deps, signal }), signal),
     },
   }
+}
+
+/** Proves claims on trie nodes from the node. Throws like `ChangeSource.fetch`. */
+export function proveAtNode(
+  claims: readonly AccountClaim[],
+  block: BlockWithParent,
+  {
+    client,
+    signal,
+    ...deps
+  }: ClaimSourceDeps & { readonly client: ExecutionClient; readonly signal: AbortSignal },
+): Promise<ProvenChanges | Unavailable> {
+  const fetchers = nodeFetchers(client, block, deps)
+  return orReason(prove(claims, block, { fetchers, slices: new TimeSlices(deps.clock, signal) }), signal)
 }
 
 /** Returns false if the node's witnesses are known to list no keys. */

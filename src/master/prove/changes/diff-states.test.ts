@@ -16,7 +16,7 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { after, contents, edit, FIRST, genesisWorld, rootOf, type World } from '#store/testing/trie-world.ts'
 import { createNodeCache, diffStatesUpTo, type NodeSource, type Side } from './diff-states.ts'
-import { TimeSlices } from './time-slices.ts'
+import { TimeSlices } from '#base/io/time-slices.ts'
 
 function storeOf(world: World) {
   const builder = createChainBuilder({ ...contents(world), number: FIRST, stateRoot: rootOf(world) })

@@ -6,7 +6,6 @@
  * differs has been followed to its leaves, so the changes are complete by construction. Trie nodes and code
  * are found only by their hashes, so a source can fail the comparison but cannot change its result.
  */
-import { LRUCache } from 'lru-cache'
 import { wordKey } from '#ethereum/chain/codec/map-key.ts'
 import { decodeRlp } from '#ethereum/chain/codec/rlp.ts'
 import { rlpBigint, rlpBytes } from '#ethereum/chain/codec/rlp-fields.ts'
@@ -20,10 +19,11 @@ import {
   type SubtreePair,
 } from '#ethereum/chain/proof/trie-diff.ts'
 import { EMPTY_TRIE_ROOT } from '#ethereum/chain/trie/trie-root.ts'
-import { keccak256 } from '#ethereum/revm/keccak.ts'
+import { transientKeccak256 } from '#ethereum/revm/keccak.ts'
 import { fromHex, toHex } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
-import type { TimeSlices } from './time-slices.ts'
+import type { TimeSlices } from '#base/io/time-slices.ts'
+import { ENTRY_BYTES, NodeCache, NodeTable } from './node-table.ts'
 
 export interface DiffLimits {
   /**
@@ -42,13 +42,13 @@ export interface DiffLimits {
  * descends at least one level, and an account and its slot are at most 65 trie nodes deep each, so 2 × 65
  * rounds suffice.
  */
-const LIMITS: DiffLimits = { pairsMax: 1_000_000, bytesMax: 512 * 2 ** 20, roundsMax: 140 }
+export const DIFF_LIMITS: DiffLimits = { pairsMax: 1_000_000, bytesMax: 512 * 2 ** 20, roundsMax: 140 }
 /** The size of the node cache, which is enough for the trie nodes that several mainnet blocks write. */
 const CACHE_BYTES_MAX = 32 * 2 ** 20
-/** Memory for a map entry, its key and its array, beyond the bytes themselves. */
-const ENTRY_BYTES = 250
 /** The number of received items between two calls of `onProgress`. */
 const PROGRESS_NODES = 10_000
+/** A trie is split if at least this many children of its root differ. */
+const SPLIT_CHILDREN_MIN = 8
 const EMPTY_ROOT = fromHex(EMPTY_TRIE_ROOT)
 const ZERO = new Uint8Array(0)
 
@@ -74,11 +74,14 @@ export interface NodeSource {
   codes(missing: readonly MissingCode[], received: Received): Promise<void>
 }
 
-/** The trie nodes of recent blocks, by hash. The next block needs many of them for the trie of its parent. */
-export type NodeCache = LRUCache<string, Uint8Array>
-
-export function createNodeCache(): NodeCache {
-  return new LRUCache({ maxSize: CACHE_BYTES_MAX, sizeCalculation: (node) => node.length + ENTRY_BYTES })
+/**
+ * Creates the cache of the trie nodes that recent blocks have written. The next block needs many of them for the trie of
+ * its parent.
+ *
+ * @param shares how many workers have one, each for its part of the tries
+ */
+export function createNodeCache(shares = 1): NodeCache {
+  return new NodeCache(CACHE_BYTES_MAX / shares)
 }
 
 interface DiffDeps {
@@ -101,7 +104,7 @@ export async function diffStates(
   roots: Readonly<Record<Side, Uint8Array>>,
   deps: DiffDeps,
 ): Promise<readonly AccountDiff[]> {
-  return new StateDiff(deps).run(roots)
+  return new StateDiff(deps).run(stateTrie(roots))
 }
 
 /**
@@ -113,13 +116,40 @@ export async function diffStatesUpTo(
   leavesMax: number,
   deps: DiffDeps,
 ): Promise<{ readonly accounts: readonly AccountDiff[]; readonly isComplete: boolean }> {
-  const diff = new StateDiff(deps, leavesMax)
-  return { accounts: await diff.run(roots), isComplete: diff.isComplete }
+  const diff = new StateDiff(deps, { leavesMax })
+  return { accounts: await diff.run(stateTrie(roots)), isComplete: diff.isComplete }
+}
+
+/** A pair of subtrees. It can be sent to another thread, because both sides are references and not decoded nodes. */
+export interface Subtree {
+  readonly pair: SubtreePair
+  /** The hashed address of the account whose storage it is. Undefined for the state trie. */
+  readonly owner: Uint8Array | undefined
+}
+
+/**
+ * Works like {@link diffStates}, but on some subtrees. The owner of a storage subtree is returned with its slots only.
+ *
+ * @param splits if true, the children of a root are returned as `rest` and not compared, if many of them differ
+ */
+export async function diffSubtrees(
+  subtrees: readonly Subtree[],
+  splits: boolean,
+  deps: DiffDeps,
+): Promise<{ readonly accounts: readonly AccountDiff[]; readonly rest: readonly Subtree[] }> {
+  const diff = new StateDiff(deps, { splits })
+  return { accounts: await diff.run(subtrees), rest: diff.rest }
+}
+
+/** Returns the subtrees with which the comparison of two states starts: none if they are equal. */
+export function stateTrie({ before, after }: Readonly<Record<Side, Uint8Array>>): Subtree[] {
+  const pair = rootPair(before, after)
+  return pair === undefined ? [] : [{ pair, owner: undefined }]
 }
 
 /** The trie nodes and the code that have been received for one block, by their own hashes. */
 export class Received {
-  readonly #byHash = new Map<string, Uint8Array>()
+  readonly #byHash = new NodeTable()
   readonly #slices: TimeSlices
   readonly #bytesMax: number
   readonly #onProgress: (() => void) | undefined
@@ -144,15 +174,13 @@ export class Received {
       this.#bytes += bytes.length + ENTRY_BYTES
       if (this.#bytes > this.#bytesMax) throw tooLarge(`${this.#bytesMax} bytes of trie nodes and code`)
 
-      // Copy the bytes, because a view would keep the whole response in memory for as long as the node is
-      // cached.
-      this.#byHash.set(wordKey(keccak256(bytes)), new Uint8Array(bytes))
+      this.#byHash.add(transientKeccak256(bytes), bytes)
       if (++this.#count % PROGRESS_NODES === 0) this.#onProgress?.()
     }
   }
 
   get(hash: Uint8Array): Uint8Array | undefined {
-    return this.#byHash.get(wordKey(hash))
+    return this.#byHash.get(hash)
   }
 
   /** Returns the items that have not been received. */
@@ -189,16 +217,20 @@ class StateDiff {
   #leavesLeft: number
   /** False if the comparison has stopped at the limit on leaves. */
   isComplete = true
+  readonly #splits: boolean
+  /** The subtrees that are left to other comparisons. */
+  readonly rest: Subtree[] = []
 
-  constructor(deps: DiffDeps, leavesMax = Number.POSITIVE_INFINITY) {
+  constructor(deps: DiffDeps, { leavesMax = Number.POSITIVE_INFINITY, splits = false } = {}) {
+    this.#splits = splits
     this.#leavesLeft = leavesMax
     this.#deps = deps
-    this.#limits = deps.limits ?? LIMITS
+    this.#limits = deps.limits ?? DIFF_LIMITS
     this.#received = new Received(deps.slices, this.#limits.bytesMax, deps.onProgress)
   }
 
-  async run(roots: Readonly<Record<Side, Uint8Array>>): Promise<readonly AccountDiff[]> {
-    let tasks = this.#tasksOf(rootPair(roots.before, roots.after), undefined)
+  async run(subtrees: readonly Subtree[]): Promise<readonly AccountDiff[]> {
+    let tasks = subtrees.flatMap(({ pair, owner }) => this.#tasksOf(pair, owner && this.#accountFor(owner)))
     for (let round = 1; ; round++) {
       const { blocked, missing } = await this.#advance(tasks)
       if (blocked.length === 0) return this.#withCodes()
@@ -218,7 +250,8 @@ class StateDiff {
   async #advance(tasks: readonly Task[]): Promise<{ blocked: Task[]; missing: MissingNode[] }> {
     const { slices, cache } = this.#deps
     const blocked: Task[] = []
-    const missing = new Map<string, MissingNode>()
+    const missing: MissingNode[] = []
+    const requested = new NodeTable()
 
     /** Looks up one side's node, and returns false if it is missing. */
     const resolve = (task: Task, side: Side): boolean => {
@@ -228,12 +261,16 @@ class StateDiff {
 
       // Cache only the trie nodes of the block's own state, because the next block is compared with that
       // state.
-      const key = wordKey(hash)
-      const node = this.#received.get(hash) ?? cache.peek(key)
+      const node = this.#received.get(hash) ?? cache.get(hash)
       task[side] = node
-      if (node === undefined) missing.set(key, { hash, side, owner: task.account?.hash, path, depth })
-      else if (side === 'after') cache.set(key, node)
-      return node !== undefined
+      if (node !== undefined) {
+        if (side === 'after') cache.add(hash, node)
+        return true
+      }
+
+      // Request a node only once, even if several tries have it.
+      if (requested.add(hash, ZERO)) missing.push({ hash, side, owner: task.account?.hash, path, depth })
+      return false
     }
 
     const stack = tasks.toReversed()
@@ -252,13 +289,34 @@ class StateDiff {
         continue
       }
 
-      for (const found of descend(task.pair, task.before, task.after).reverse()) {
+      const below = descend(task.pair, task.before, task.after)
+      if (
+        this.#splits &&
+        task.pair.depth === 0 &&
+        below.length >= SPLIT_CHILDREN_MIN &&
+        below.every(hasReferences)
+      ) {
+        this.rest.push(...below.map((pair) => ({ pair, owner: task.account?.hash })))
+        continue
+      }
+
+      for (const found of below.reverse()) {
         const next = 'key' in found ? this.#addLeaf(found, task.account) : this.#tasksOf(found, task.account)
         stack.push(...next)
       }
     }
 
-    return { blocked, missing: [...missing.values()] }
+    return { blocked, missing }
+  }
+
+  /** Returns the account that collects the slots of a given subtree. Consecutive subtrees of one owner share it. */
+  #accountFor(hash: Uint8Array): Account {
+    const last = this.#accounts.at(-1)
+    if (last?.hash === hash) return last
+
+    const account = { hash, before: undefined, after: undefined, slots: [] }
+    this.#accounts.push(account)
+    return account
   }
 
   /** Returns the task for a pair of subtrees, if there is a pair, and counts it against the limit. */
@@ -307,9 +365,16 @@ class StateDiff {
 
     return this.#accounts.map((account) => {
       const hash = codeHashOf(account)
-      return hash === undefined ? account : { ...account, code: this.#received.get(hash) }
+      return hash === undefined ? account : { ...account, code: this.#received.get(hash)?.slice() }
     })
   }
+}
+
+function hasReferences(found: SubtreePair | LeafDifference): found is SubtreePair {
+  return (
+    !('key' in found) &&
+    [found.ours, found.theirs].every((side) => side === undefined || side instanceof Uint8Array)
+  )
 }
 
 /** Decodes an account's leaf. Throws if its nonce or balance is too large for a delta to reproduce it. */
@@ -347,7 +412,8 @@ export function incomplete(message: string): Fault {
   return new Fault('master/changes-incomplete', message)
 }
 
-function tooLarge(limit: string): Fault {
+/** Creates the fault for a comparison that exceeds a limit. */
+export function tooLarge(limit: string): Fault {
   return new Fault(
     'master/changes-too-large',
     `comparing the tries of the block and its parent takes more than ${limit}`,

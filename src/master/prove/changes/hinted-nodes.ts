@@ -32,7 +32,7 @@ import {
 } from './diff-states.ts'
 import { fetchFurtherKeys, fetchLikelyKeys } from './fetch-hints.ts'
 import { KeyIndex } from './key-index.ts'
-import type { TimeSlices } from './time-slices.ts'
+import type { TimeSlices } from '#base/io/time-slices.ts'
 
 /**
  * Accounts per batch of proofs. Eight blocks are fetched at once, each with proofs from before and after it.

@@ -17,6 +17,8 @@ import { Fault, toFaultCode } from '#base/lib/fault.ts'
 import { createPrng, type Prng } from '#base/lib/prng.ts'
 import { silent } from '#base/io/logger.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
+import { TimeSlices } from '#base/io/time-slices.ts'
+import { inlineWorkers } from '#base/io/workers.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { assertIpcMethod } from '#master/client/ipc-allowlist.ts'
 import type { BlockWithParent, ChangeSource } from './change-source.ts'
@@ -28,8 +30,7 @@ import {
   type NodeSource,
   pathOf,
 } from './diff-states.ts'
-import { TimeSlices } from './time-slices.ts'
-import { createTrieSources } from './trie-sources.ts'
+import { createTrieSources, createTrieTasks, type TrieSourceDeps } from './trie-sources.ts'
 import '#test/support/wasm.ts'
 
 interface Account {
@@ -143,7 +144,7 @@ class World {
     }
     const parent = headerOf(before, 1)
     const header = headerOf(after, 2)
-    this.block = { parent, header, body: { header, ommers: [], transactions: [{} as never] } }
+    this.block = { parent, header, body: { ommers: [], transactions: [{} as never] } }
     this.node = {
       genesisHash: toHex(word(1)),
       capabilities: ['eth/69', 'snap/1'],
@@ -166,7 +167,7 @@ class World {
     }
   }
 
-  sources(peer: 'with a peer' | 'without a peer') {
+  sources(peer: 'with a peer' | 'without a peer', workers?: TrieSourceDeps['workers']) {
     const request: ExecutionClient['request'] = async (method, params) => {
       assertIpcMethod(method)
       this.calls.push(method)
@@ -180,7 +181,7 @@ class World {
     }
     const { clock } = this
     const options = { dialer: snapDialer(this.node, clock), clientHost: '127.0.0.1' }
-    const deps = { clock, log: silent, peer: peer === 'with a peer' ? options : undefined }
+    const deps = { clock, workers, log: silent, peer: peer === 'with a peer' ? options : undefined }
     return createTrieSources({ request, call, connected: () => true, run: async () => {} }, deps, NEVER)
   }
 
@@ -274,6 +275,38 @@ function transfer(holder: Hex = HOLDER): [Served, Served] {
 }
 const TRANSFER = transfer()
 const TOUCHED = { [TOKEN]: { storage: { [SLOT]: toHex(word(1)) } }, [HOLDER]: {} }
+
+test('walk finds the same changes on several workers, and spreads large tries over all of them', async () => {
+  for (const count of [2, 3, 4]) {
+    const prng = createPrng(`workers ${count}`)
+    const randomMap = <T>(size: number, value: (i: number) => T) =>
+      new Map(Array.from({ length: size }, (_, i) => [toHex(prng.bytes(32)), value(i)]))
+    const slotsOf = (i: number) => randomMap(i % 20 === 0 ? 150 : i % 3, () => prng.between(1, 300))
+    const state = randomMap(120, (i): Account => ({ balance: 1, code: NOTHING, slots: slotsOf(i) }))
+    const next = new Map([
+      ...nextState(state, prng),
+      ...randomMap(1, () => ({ balance: 0, code: word(), slots: slotsOf(0) })),
+    ])
+    const world = new World(serve(state), serve(next))
+
+    // Give each worker its own cache, and clone what is sent to it, as between threads.
+    const lanes = Array.from({ length: count }, () => inlineWorkers(createTrieTasks(world.clock)))
+    const comparisons = lanes.map(() => 0)
+    const run: (typeof lanes)[number]['run'] = (name, input, options) => {
+      const lane = options?.lane ?? 0
+      if (name === 'compareSubtrees') comparisons[lane] = (comparisons[lane] ?? 0) + 1
+      return (lanes[lane] ?? assert.fail()).run(name, structuredClone(input), options).then(structuredClone)
+    }
+
+    const { walk } = world.sources('with a peer', { count: () => count, useThreads() {}, run })
+    assert.equal(await world.fetch(walk), 'hashed')
+    // Each worker has a part of the state trie and of the large storage tries, and one has the root too.
+    assert.deepEqual(
+      comparisons.toSorted((a, b) => a - b),
+      [...Array(count - 1).fill(2), 3],
+    )
+  }
+})
 
 test('diffStates stops at each of its limits', async () => {
   const [before, after] = TRANSFER

@@ -3,17 +3,24 @@
  * trie nodes: `walk` by path from the node's P2P port, and `hints` as the proofs of keys that the node suggests.
  * Neither needs the chain's rules.
  */
-import { type AccountDiff, deltaFromDiffs } from '#ethereum/chain/delta/state-diff.ts'
+import { decodeRlp, encodeRlp, type RlpItem } from '#ethereum/chain/codec/rlp.ts'
+import { deltaFromDiffs } from '#ethereum/chain/delta/state-diff.ts'
 import { anySignal, orAborted } from '#base/lib/abort.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
+import { inlineWorkers, type TaskContext, type Workers } from '#base/io/workers.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { ClientPeer, type ClientPeerOptions } from '#master/client/client-peer.ts'
-import { type BlockWithParent, type ChangeSource, unavailableFor } from './change-source.ts'
-import { createNodeCache, diffStates, incomplete, type NodeSource } from './diff-states.ts'
+import {
+  type BlockWithParent,
+  type ChangeSource,
+  type ProvenChanges,
+  unavailableFor,
+} from './change-source.ts'
+import { createNodeCache, diffStates, incomplete } from './diff-states.ts'
 import { HintedNodes, KnownKeys } from './hinted-nodes.ts'
-import { snapNodes } from './snap-nodes.ts'
-import { TimeSlices } from './time-slices.ts'
+import { createNodeHost, hostedClients, type NodeHost } from './node-host.ts'
+import { createWalkTasks, diffDepsOf, type PeerHost, walkTries } from './walk-tries.ts'
 
 /**
  * The time that one source gets to prove one block. The timer restarts while trie nodes keep arriving,
@@ -30,15 +37,7 @@ export interface TrieSourceDeps {
    * A P2P connection to the node to use instead of a new one, because a node accepts only one from each peer.
    */
   readonly sharedPeer?: ClientPeer
-}
-
-/** What a source has at hand to derive one block's changes. */
-interface Attempt {
-  readonly block: BlockWithParent
-  readonly overSnap: NodeSource
-  readonly slices: TimeSlices
-  /** Compares the block's tries with its parent's, on trie nodes from `source`. */
-  diff(source: NodeSource): Promise<readonly AccountDiff[]>
+  readonly workers?: Workers<ReturnType<typeof createTrieTasks>> | undefined
 }
 
 /**
@@ -51,16 +50,18 @@ export function createTrieSources(
   client: ExecutionClient,
   deps: TrieSourceDeps,
   lifetime: AbortSignal,
-): { readonly hints: ChangeSource; readonly walk: ChangeSource } {
-  const { clock } = deps
+): Readonly<Record<'hints' | 'walk', ChangeSource<never>>> {
+  const { clock, workers = inlineWorkers(createTrieTasks(clock)) } = deps
   const peer = deps.sharedPeer ?? new ClientPeer(client, deps, lifetime)
-  const cache = createNodeCache()
-  const known = new KnownKeys()
+  const nodeHost = createNodeHost({ client }, () => workers.useThreads())
 
   const sourceOf = (
     name: 'walk' | 'hints',
-    derive: (attempt: Attempt) => Promise<readonly AccountDiff[]>,
-  ): ChangeSource => ({
+    derive: (
+      block: BlockWithParent,
+      attempt: { readonly host: PeerHost; readonly signal: AbortSignal },
+    ) => Promise<ProvenChanges>,
+  ): ChangeSource<never> => ({
     name,
     async fetch(block, cancelled) {
       const ended = new AbortController()
@@ -68,19 +69,20 @@ export function createTrieSources(
 
       const onTimeout = () => ended.abort(incomplete(`the trie nodes did not arrive within ${TIMEOUT_MS} ms`))
       let timer = clock.after(TIMEOUT_MS, onTimeout)
-      const onProgress = () => {
-        timer.cancel()
-        if (!signal.aborted) timer = clock.after(TIMEOUT_MS, onTimeout)
+      const host: PeerHost = {
+        snap: async ({ what, fields }) =>
+          encodeRlp(await peer.request(block.parent, what, decodeRlp(fields) as readonly RlpItem[])),
+        progress() {
+          workers.useThreads()
+          timer.cancel()
+          if (!signal.aborted) timer = clock.after(TIMEOUT_MS, onTimeout)
+        },
       }
 
       try {
-        const roots = { before: block.parent.stateRoot, after: block.header.stateRoot }
-        const slices = new TimeSlices(clock, signal)
-        const overSnap = snapNodes((what, fields) => peer.request(block.parent, what, fields), roots, signal)
-        const diff = (source: NodeSource) => diffStates(roots, { source, cache, slices, onProgress })
-        const accounts = await orAborted(derive({ block, overSnap, slices, diff }), signal)
-        if (accounts === undefined) throw signal.reason
-        return deltaFromDiffs(accounts)
+        const changes = await orAborted(derive(block, { host, signal }), signal)
+        if (changes === undefined) throw signal.reason
+        return changes
       } catch (error) {
         if (cancelled.aborted) throw error
         return unavailableFor(error)
@@ -92,10 +94,36 @@ export function createTrieSources(
   })
 
   return {
-    hints: sourceOf('hints', async ({ block, overSnap, slices, diff }) => {
-      const hinted = new HintedNodes(block, { client, known, fallback: overSnap, slices })
-      return hinted.withPlainKeys(await diff(hinted))
-    }),
-    walk: sourceOf('walk', ({ overSnap, diff }) => diff(overSnap)),
+    // Keep `hints` on one worker, which remembers the keys of recent blocks.
+    hints: sourceOf('hints', (block, { host, signal }) =>
+      workers.run('compareByHints', block, { lane: 0, host: { ...nodeHost, ...host }, signal }),
+    ),
+    walk: sourceOf('walk', (block, attempt) => walkTries(rootsOf(block), { ...attempt, workers })),
   }
+}
+
+/** Creates the tasks of both sources for one worker. @param workers how many share the memory for caches */
+export function createTrieTasks(clock: Clock, workers = 1) {
+  const cache = createNodeCache(workers)
+  const known = new KnownKeys()
+
+  return {
+    ...createWalkTasks({ clock, cache }),
+
+    async compareByHints(
+      block: BlockWithParent,
+      context: TaskContext<PeerHost & NodeHost>,
+    ): Promise<ProvenChanges> {
+      const roots = rootsOf(block)
+      const deps = diffDepsOf(roots, context, clock)
+      const { client } = hostedClients(context, { hasEngine: false })
+
+      const source = new HintedNodes(block, { client, known, fallback: deps.source, slices: deps.slices })
+      return deltaFromDiffs(await source.withPlainKeys(await diffStates(roots, { ...deps, source, cache })))
+    },
+  }
+}
+
+function rootsOf({ parent, header }: BlockWithParent) {
+  return { before: parent.stateRoot, after: header.stateRoot }
 }

@@ -4,6 +4,7 @@
  * chain has no state root, so there is nothing to verify the state against. These frames have the level
  * `receipts`: everything but the state root is checked.
  */
+import { blockOfFlat } from '#ethereum/chain/block/flat-block.ts'
 import { fetchBlock, fetchRef } from '#master/client/fetch.ts'
 import { fetchUnprovenState } from './fetch-unproven.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
@@ -47,7 +48,7 @@ export function devProver(
     basis: 'node',
     async fetch(hash, contents) {
       // Take the block from its proven `contents` if they are already known.
-      const block = contents?.frame.block ?? (await fetchBlock(client, hash))
+      const block = contents ? blockOfFlat(contents.block) : await fetchBlock(client, hash)
       if (block === undefined) return undefined
 
       // Fetch the keys that are known without executing the block. `prove` then executes it repeatedly, and

@@ -7,6 +7,7 @@
  * usually none, and is repeated with their proofs. A faulty node cannot cause a wrong result, because a
  * forged trie node has a different hash and is never looked up.
  */
+import { blockOfFlat } from '#ethereum/chain/block/flat-block.ts'
 import type { Block } from '#ethereum/chain/block/frame.ts'
 import { EMPTY_CODE_HASH } from '#ethereum/chain/state-view.ts'
 import { KeySet } from '#ethereum/chain/proof/state-keys.ts'
@@ -55,7 +56,7 @@ export function proofsProver(
     source,
     basis: 'node',
     async fetch(hash, contents) {
-      const block = contents?.frame.block ?? (await fetchBlock(client, hash))
+      const block = contents ? blockOfFlat(contents.block) : await fetchBlock(client, hash)
       const parent = block && (await fetchHeader(client, block.header.parentHash))
       if (block === undefined || parent === undefined) return undefined
 

@@ -5,6 +5,7 @@
  * trie, the gap is healed instead (gaps/healer.ts). A master waits some time for an unreachable replica, because
  * every replica would lose its synced state if the feed skipped the gap.
  */
+import { blockOfFlat } from '#ethereum/chain/block/flat-block.ts'
 import { encodeBlock } from '#ethereum/chain/block/block-rlp.ts'
 import type { Block } from '#ethereum/chain/block/frame.ts'
 import { recoverSender } from '#ethereum/chain/transaction/sender.ts'
@@ -56,7 +57,7 @@ export function replicaProver(
     source: 'execute',
     basis: 'replica',
     async fetch(hash, contents) {
-      const block = contents?.frame.block ?? (await fetchBlock(client, hash))
+      const block = contents ? blockOfFlat(contents.block) : await fetchBlock(client, hash)
       return block && { block, source: 'execute' }
     },
 

@@ -19,7 +19,7 @@ const GAUGES = {
   master: (meter) =>
     meter.gauge(
       'drover_master_saturation_ratio',
-      'Saturation: the busy share of the last 10 s, for the main thread or the one that executes blocks, whichever is higher.',
+      'Saturation: the busy share of the last 10 s, for the main thread, the executor or the block threads, whichever is highest.',
     ),
   replica: (meter) =>
     meter.gauge(

@@ -89,10 +89,13 @@ test(
       assert.ok(stop === 'rejected' || isSame(frame, truth), name)
     }
 
-    // A master requests the raw receipts only if their JSON does not prove, so their lies need a false JSON too.
+    // Either form of the receipts can prove them, so only a lie in both stops the master.
     const inJson = LIES['changes a receipt']
     assert.ok(isSame((await follow(net, opaque, inJson)).frame, truth))
     for (const [name, lie] of Object.entries(RAW_RECEIPT_LIES)) {
+      const inRaw = await follow(net, opaque, lie)
+      assert.ok(inRaw.falsified > 0 && isSame(inRaw.frame, truth), name)
+
       const { stop } = await follow(net, opaque, (json, call) => inJson(lie(json, call), call))
       assert.equal(stop, 'rejected', name)
     }

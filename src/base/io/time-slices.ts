@@ -1,5 +1,5 @@
-/** Time slices for long work on the master's main thread, which must keep sending heartbeats. */
-import type { Clock } from '#base/io/clock.ts'
+/** Time slices for long work on a thread that has other duties, such as sending heartbeats. */
+import type { Clock } from './clock.ts'
 
 const SLICE_MS = 5
 
@@ -8,23 +8,23 @@ const SLICE_MS = 5
  * if it returns true.
  */
 export class TimeSlices {
-  readonly #clock: Clock
-  readonly #signal: AbortSignal
+  readonly #clock: Pick<Clock, 'nowMs' | 'sleep'>
+  readonly #signal: AbortSignal | undefined
   #endMs: number
 
-  constructor(clock: Clock, signal: AbortSignal) {
+  constructor(clock: Pick<Clock, 'nowMs' | 'sleep'>, signal?: AbortSignal) {
     this.#clock = clock
     this.#signal = signal
     this.#endMs = clock.nowMs() + SLICE_MS
   }
 
   isOver(): boolean {
-    return this.#signal.aborted || this.#clock.nowMs() >= this.#endMs
+    return this.#signal?.aborted || this.#clock.nowMs() >= this.#endMs
   }
 
   /** Lets other work run. Rejects with the signal's reason once it is aborted. */
   async pause(): Promise<void> {
-    this.#signal.throwIfAborted()
+    this.#signal?.throwIfAborted()
     await this.#clock.sleep(0, this.#signal)
     this.#endMs = this.#clock.nowMs() + SLICE_MS
   }
