@@ -16,11 +16,11 @@ const LONG_ENOUGH = {
     chain-source:INITIAL_SYNC_BLOCKS_MIN`,
   1_200: 'replayBlocksMax headerReadsMax shared-logs:BLOCKS_MAX',
   600: `prefetchedWitnessesMax reorgDepthMax removedBlocksMax removed-blocks:REMOVED_BLOCKS_MAX follow-node:CHAIN_BLOCKS_MAX
-    served-heads:KEPT_MAX`,
+    served-heads:KEPT_MAX chain-notifications:KEPT_MAX`,
   180: `policy:SYNCING_BLOCKS node-head:AHEAD_BLOCKS_MAX older-frames:DISORDER_BLOCKS_MAX complete-frames:REMEMBERED_BLOCKS
     publish-queue:UNCONFIRMED_MAX state-retention:REFUSED_BLOCKS_MAX progress:MEAN_BLOCKS`,
   60: 'cachedTraceBlocksMax',
-  30: 'local-prover:LAYERS_MAX chain-notifications:KEPT_MAX',
+  30: 'local-prover:LAYERS_MAX',
   // Measurements of the block time, and how far a gateway's head may trail a replica's.
   10: 'state-history:SAMPLE_BLOCKS outage:SAMPLE_BLOCKS shared-settings:SUGGESTED_BLOCKS_MAX',
 }
@@ -53,7 +53,7 @@ const OTHERS = {
     catch-up:CATCH_UP_BLOCKS_MIN catch-up:BATCH_BLOCKS feed-scan:THINNED_BLOCKS state-history:BLOCKS_AT_ONCE
     reset-store:ORPHANS_MAX repair-state:KEPT_BLOCKS_MAX fee-history:SEGMENT_BLOCKS older-log-pages:PAGE_BLOCKS
     parity-methods:BLOCKS_PER_TURN backfill:RANGE_BLOCKS prepare-range:BLOCKS_IN_FLIGHT prepare-range:JSON_ONLY_BLOCKS
-    chain-walker:FAR_BEHIND_BLOCKS chain-walker:WINDOW_BLOCKS chain-walker:PREFETCH_BLOCKS_MAX chain-walker:FROM_FEED_BLOCKS
+    chain-walker:FAR_BEHIND_BLOCKS chain-walker:WINDOW_BLOCKS fetch-ahead:AHEAD_MAX chain-walker:FROM_FEED_BLOCKS
     chain-walker:REJECTED_BLOCKS_MAX rules-check:AWAITED_PROBES_MAX block-prover:SKIPPED_EXECUTIONS_MAX
     state-retention:GAP_REACH_BLOCKS witness-prefetcher:LAG_BLOCKS_MIN healer:STEP_BLOCKS_MAX feed-index:COMPACT_BATCH_BLOCKS
     catch-up-policy:SECOND_PROBE_BLOCKS recent-blocks:ANCESTOR_READS changes:BLOCKS_PER_BATCH restore:BLOCKS_AT_ONCE
@@ -65,7 +65,7 @@ const OTHERS = {
     chain-sample:RANGE_BLOCKS chain-sample:PROVABLE_BLOCKS chain-sample:BLOCKS_MAX`,
   'it only has the name': `meta:NO_DIFF_LAYERS log-postings:JOIN_DEPTH_RATIO transaction:SCAN_READ_AHEAD
     strict-json:DEPTH_MAX limits:PIPELINE_DEPTH mdbx:DEPTH_MAX call-results:LOG_DEPTH state-peers:BEHIND
-    batch-execution:LOOK_AHEAD block-data:RECEIPT_DEPTH block-data:LOG_DEPTH fetch-opaque-block:DEPTH_MAX
+    batch-execution:LOOK_AHEAD block-data:RECEIPT_DEPTH block-data:LOG_DEPTH unparsed-response:DEPTH_MAX
     large-responses:BUILT_DEPTH keccak-instance:BLOCKS_AT_ONCE fork-keys:DEPTH_MAX json-document:STRUCT_DEPTH_MAX
     rlp:DEPTH_MAX rebase:BLOCKS_RETRY layers:LAYERS_MAX membership:LAG_ENTRIES_MAX`,
 }
