@@ -5,7 +5,7 @@
  * block.
  */
 import { toHex } from '#base/lib/bytes.ts'
-import { isSameJson } from '#ethereum/rpc/encode/opaque-json.ts'
+import { isSameJson } from '#ethereum/chain/block/client-json.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { resolveSelector, expectedValue } from '#sim/expected/state-query.ts'
 import type { ResponseItem, Query } from '#sim/user/exchange.ts'
