@@ -15,7 +15,7 @@ const EVIDENCE_CALLS_MIN = 500
 export const compareCommand = defineCommand({
   name: 'compare',
   description:
-    'Sends the same reads to a node and a gateway at the same block, and compares the responses that Drover produced itself. With --file, it also forecasts the share of that traffic that leaves the node, and the cores that it needs. Where portable calls are not enabled, it tries them, and says whether to enable them. Exits with 1 if the gateway differs or refuses, or if nothing could be compared.',
+    'Sends the same reads to a node and a gateway at the same block, and compares the responses that Drover produced itself. With --file, it also forecasts the share of that traffic that leaves the node, and the cores that it needs, also at a node on this machine. Where portable calls are not enabled, it tries them, and says whether to enable them. Exits with 1 if the gateway differs or refuses, or if nothing could be compared.',
   examples: [
     'drover compare --client ipc:/tmp/geth.ipc --gateway http://127.0.0.1:8545',
     'drover compare --client http://node:8545 --gateway http://gateway:8545 \\\n    --file requests.jsonl --requests 100000 --rate 2000',

@@ -80,6 +80,8 @@ export interface CallContext {
    * sent, or the gateway did not report it.
    */
   readonly from?: CallSource | undefined
+  /** The call's share of the time that the node took for its request. Undefined if it was not sent. */
+  readonly nodeMs?: number
 }
 
 /** Receives the result of each call, and the latencies of each request. */
@@ -166,9 +168,11 @@ export class Comparison {
       if (canRetry && cause !== undefined && cause !== 'stillBehind') continue
 
       const reason = skipReasonOf(cause, hasSubmission)
+      const nodeMs = client.ms / calls.length
       for (const { call, replies, verdict, from } of outcomes) {
         const isExplained = reason !== undefined && verdict.kind === 'different'
-        this.#observer.verdict(call, isExplained ? { kind: 'skipped', reason } : verdict, { request, from })
+        const context = { request, from, nodeMs }
+        this.#observer.verdict(call, isExplained ? { kind: 'skipped', reason } : verdict, context)
         await this.portable.add(call, { reply: replies[0], from }, pair)
       }
       return

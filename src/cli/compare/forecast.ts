@@ -1,7 +1,7 @@
 /**
  * Forecasts what a cluster would do with captured traffic, from what it did while `drover compare --file`
  * replayed that traffic: the share of the calls that no longer need the node, why the other calls still do,
- * and the cores that gateways and replicas need at a given rate.
+ * and the cores that gateways and replicas need at a given rate, beside those of the node.
  */
 import { faultCode } from '#base/lib/fault.ts'
 import type { ClusterReports } from '#cluster/status/reports/member-report.ts'
@@ -11,6 +11,7 @@ import type { CallSource } from '#ethereum/rpc/compare/sources.ts'
 import { FORWARD_REASONS } from '#ethereum/rpc/methods/forward-reasons.ts'
 import { methodOf } from '#ethereum/rpc/methods/method-table.ts'
 import { fetchReports } from '#service/dashboard/collect.ts'
+import type { NodeCost } from './node-cost.ts'
 import { UNKNOWN_SOURCE } from './outcome.ts'
 import { type ReasonCount, Reasons } from './reasons.ts'
 
@@ -26,6 +27,7 @@ export interface Forecast {
   /** The calls that still need a node or an upstream, counted by reason. */
   readonly staying: readonly ReasonCount[]
   readonly cores: Cores
+  readonly node: NodeCost
 }
 
 /** The cores that all gateways and all replicas need at `rate` requests per second, or why that is unknown. */
@@ -38,15 +40,26 @@ export class Offload {
   readonly #staying = new Reasons()
   #calls = 0
   #leaving = 0
+  /** The node's response time for all calls, and for those that the gateway has sent to a node too. */
+  #nodeMs = 0
+  #forwardedMs = 0
 
-  record(call: Call, verdict: Verdict, from: CallSource | undefined): void {
+  record(call: Call, verdict: Verdict, from: CallSource | undefined, nodeMs = 0): void {
+    this.#nodeMs += nodeMs
+    if (from?.source === 'node') this.#forwardedMs += nodeMs
+
     const reason = whyItStays(call, verdict, from)
     this.#calls++
     if (reason === undefined) this.#leaving++
     else this.#staying.add(reason, call.method)
   }
 
-  summary(): Omit<Forecast, 'cores'> {
+  /** Returns the share of the node's response time that went to calls which the gateway has sent to a node too. */
+  forwardedShare(): number {
+    return this.#nodeMs && this.#forwardedMs / this.#nodeMs
+  }
+
+  summary(): Omit<Forecast, 'cores' | 'node'> {
     return { share: this.#leaving / Math.max(1, this.#calls), staying: this.#staying.list() }
   }
 }

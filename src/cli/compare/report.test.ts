@@ -32,7 +32,8 @@ function runOf(...groups: readonly Calls[]): Run {
     }
 
   const cores = { kind: 'measured', rate: 2_000, gateways: 0.25, replicas: 1.5 } as const
-  const forecast = { ...offload.summary(), cores }
+  const node = { kind: 'measured', rate: 2_000, cores: 4, process: 'geth' } as const
+  const forecast = { ...offload.summary(), cores, node }
   return {
     requests: 9,
     firstBlock: 7,
@@ -96,6 +97,7 @@ Forecast: 80.0 % of these calls need no node. The rest stay on it:
     3.0 % ${FORWARD_REASONS.transaction} (eth_sendRawTransaction)
     2.0 % ${FORWARD_REASONS.no_rules} (eth_call)
 At 2,000 requests a second, replicas need about 1.50 cores in all, and gateways 0.25.
+To serve 2,000 requests a second itself, the node (geth) needs about 4.00 cores.
 
 Add --summary for the counts and latency of each method, and those not compared.`,
   )
@@ -123,6 +125,17 @@ test('renderRun stays short and its reasons add up, however many there are', () 
     )
   }
   assert.ok(renderRun(run, 'brief').split('\n').length < 60)
+})
+
+test("Offload weighs forwarded calls by the node's time for them", () => {
+  const offload = new Offload()
+  const sent = [
+    [REPLICA, 5],
+    [CACHED_NODE, 4],
+    [NODE, 3],
+  ] as const
+  for (const [from, ms] of sent) offload.record({ method: 'eth_call', params: [] }, SAME, from, ms)
+  assert.equal(offload.forwardedShare(), 0.25)
 })
 
 test('coresAt scales the CPU time of each role to the rate, and only if it has measured all of it', () => {

@@ -4,6 +4,7 @@
  */
 import { formatColumns } from '#service/options/format.ts'
 import type { Cores, Forecast } from './forecast.ts'
+import type { NodeCost } from './node-cost.ts'
 import { limitReasons, type ReasonCount } from './reasons.ts'
 import type { Run } from './run.ts'
 import { type Finding, KINDS, type Percentiles, type Summary } from './tally.ts'
@@ -104,12 +105,13 @@ function failureParagraphs(findings: readonly Finding[], rowsMax: number): strin
   return [...all.slice(0, rowsMax), [`--summary shows ${numberText(all.length - rowsMax)} more.`]]
 }
 
-function forecastLines({ share, staying, cores }: Forecast, calls: number, rowsMax: number): string[] {
+function forecastLines({ share, staying, cores, node }: Forecast, calls: number, rowsMax: number): string[] {
   const rows = limitReasons(staying, rowsMax)
   return [
     `Forecast: ${percentText(share)} of these calls need no node.${rows.length > 0 ? ' The rest stay on it:' : ''}`,
     ...rows.map((row) => `  ${percentText(row.count / calls).padStart(7)} ${reasonText(row)}`),
     coresText(cores),
+    nodeText(node),
   ]
 }
 
@@ -119,6 +121,13 @@ function coresText(cores: Cores): string {
   const { rate, replicas, gateways } = cores
   const needed = `replicas need about ${replicas.toFixed(2)} cores in all, and gateways ${gateways.toFixed(2)}`
   return `At ${plural(rate, 'request')} a second, ${needed}.`
+}
+
+function nodeText(node: NodeCost): string {
+  if (node.kind === 'unknown') return `The node's cores were not measured: ${node.reason}.`
+
+  const { rate, cores, process } = node
+  return `To serve ${plural(rate, 'request')} a second itself, the node (${process}) needs about ${cores.toFixed(2)} cores.`
 }
 
 function methodLines({ methods }: Summary): string[] {

@@ -14,6 +14,7 @@ import { Endpoint } from './endpoint.ts'
 import { coresAt, fetchCpuTimes, type Forecast, Offload } from './forecast.ts'
 import { generateCalls, generateRequests, sampleBlocks } from './generated-requests.ts'
 import { CLIENT_FAILED } from '#ethereum/rpc/compare/judge.ts'
+import { watchNode } from './node-cost.ts'
 import { outcomeOf } from './outcome.ts'
 import type { TrialSummary } from './portable-trial.ts'
 import { ruleProbes } from './rule-probes.ts'
@@ -204,14 +205,18 @@ export async function runComparison(values: Values): Promise<Run> {
     }
     if (untrustedRules) source = withProbes(source)
 
-    // Send the requests. For a forecast, read the members' CPU times before and afterwards.
+    // Send the requests. For a forecast, read the CPU times of the members and the node before and afterwards.
     const cpuBefore = offload && (await fetchCpuTimes(httpUrl))
+    const measureNode = offload && watchNode(values.clientUrl)
     await Promise.all(pairs.map(work))
+    const nodeCost = offload && measureNode?.({ requests, rate, forwardedShare: offload.forwardedShare() })
     const cpuAfter = cpuBefore && (await fetchCpuTimes(httpUrl))
-    const forecast = offload && {
-      ...offload.summary(),
-      cores: coresAt({ requests, rate }, cpuBefore, cpuAfter),
-    }
+    const forecast = offload &&
+      nodeCost && {
+        ...offload.summary(),
+        cores: coresAt({ requests, rate }, cpuBefore, cpuAfter),
+        node: await nodeCost,
+      }
 
     if (invalid.count > 0)
       notes.push(
@@ -244,9 +249,9 @@ function createObserver(
   let nodeFailures = 0
   return {
     latency: (...sample) => report.latency(...sample),
-    verdict(call, verdict, { request, from }) {
+    verdict(call, verdict, { request, from, nodeMs }) {
       report.record(call, outcomeOf(verdict, from), request)
-      offload?.record(call, verdict, from)
+      offload?.record(call, verdict, from, nodeMs)
 
       // Count the node's consecutive failures by request, so only the first call of a batch counts.
       if (call !== request.calls[0]) return

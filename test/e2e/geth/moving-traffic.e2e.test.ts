@@ -69,6 +69,7 @@ test('a gateway beside geth can be compared, checked and drained', OPTIONS, asyn
     },
   )
   await t.test('a replay of cold calls fails, because the node answers them', () => replayCold(rig, cluster))
+  await t.test('a replay also reports what its traffic costs the node', () => replayHeavy(rig, cluster))
   await t.test('a changed field is reported in every method and tracer', () => changeFields(rig, cluster))
   await t.test('generated requests show no difference while the chain grows and reorgs', async () => {
     const running = compare(`ipc:${rig.socket}`, url.replace('http', 'ws'), '--requests', '500')
@@ -155,6 +156,20 @@ async function replayCold(rig: AttachedRig, { gateway, dir }: Cluster): Promise<
   assert.match(output, /^Failed\. Nothing was compared/)
   assert.match(output, /^ +50 forwarded/m)
   assert.match(output, /^Forecast: 0\.0 % of these calls need no node/m)
+}
+
+/** Replays calls that each loop 400,000 times, which takes geth over a second of CPU time in all. */
+async function replayHeavy(rig: AttachedRig, { gateway, dir }: Cluster): Promise<void> {
+  const call = { method: 'eth_call', params: [{ data: '0x62061a805b6001900380600457' }, 'latest'] }
+  const file = join(dir, 'heavy.jsonl')
+  writeFileSync(file, `${JSON.stringify(call)}\n`.repeat(200))
+
+  const both = ['--client', `ipc:${rig.socket}`, '--gateway', gateway.url]
+  const { output } = await DroverProcess.run('compare', ...both, '--file', file)
+  assert.match(
+    output,
+    /^To serve 1,000 requests a second itself, the node \(geth.*\) needs about [1-9][\d.]+ cores/m,
+  )
 }
 
 /** Changes the last field of every result. Each method and tracer must get a finding of its own, with that field. */

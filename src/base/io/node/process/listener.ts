@@ -15,6 +15,10 @@ const TCP_LISTEN = '0A'
  */
 const SEARCH_EVERY_MS = 300_000
 const LOCAL = /^(localhost|127(\.\d{1,3}){3}|\[::1\])$/
+/** `0.0.0.0` and `::`, `::1`, and `::ffff:`, as /proc prints them. */
+const WILDCARDS = ['0'.repeat(8), '0'.repeat(32)]
+const LOOPBACK_V6 = '01000000'.padStart(32, '0')
+const MAPPED_V4_PREFIX = 'FFFF0000'.padStart(24, '0')
 /** Column indexes in /proc/net/unix. */
 const UNIX_COLUMNS = { inode: 6, path: 7 }
 /** Column indexes in /proc/net/tcp and /proc/net/tcp6. */
@@ -28,6 +32,17 @@ const TCP_COLUMNS = { localAddress: 1, state: 3, inode: 9 }
 export function findListenerPid(url: string): number | undefined {
   const inodes = url.startsWith('ipc:') ? unixInodesAt(resolve(url.slice('ipc:'.length))) : tcpInodesAt(url)
   return inodes.size === 0 ? undefined : findSocketOwner(inodes)
+}
+
+/** Returns the name of a process's program, as `ps` shows it. */
+export function processName(pid: number): string {
+  return tryReadText(`/proc/${pid}/comm`)?.trim() ?? `process ${pid}`
+}
+
+/** Returns whether a process has locked one of its open files. */
+export function holdsFileLock(pid: number): boolean {
+  const dir = `/proc/${pid}/fdinfo`
+  return tryReadDir(dir).some((fd) => /^lock:/m.test(tryReadText(`${dir}/${fd}`) ?? ''))
 }
 
 /** Creates a function that samples the CPU and memory usage of the local process that listens on `url`, if any. */
@@ -52,7 +67,7 @@ function unixInodesAt(path: string): ReadonlySet<string> {
   return new Set(rows.flatMap((row) => row[UNIX_COLUMNS.inode] ?? []))
 }
 
-/** Returns the inodes of the TCP sockets that listen on the port of `url`, or none if its host is not local. */
+/** Returns the inodes of the TCP sockets that listen at `url`, or none if its host is not local. */
 function tcpInodesAt(url: string): ReadonlySet<string> {
   const { hostname, port, protocol } = new URL(url)
   if (!LOCAL.test(hostname)) return new Set()
@@ -61,11 +76,20 @@ function tcpInodesAt(url: string): ReadonlySet<string> {
   const portSuffix = `:${portNumber.toString(16).toUpperCase().padStart(4, '0')}`
 
   const rows = [...rowsOf('/proc/net/tcp'), ...rowsOf('/proc/net/tcp6')]
+  const addresses = new Set([...procAddressesOf(hostname), ...WILDCARDS].map((host) => host + portSuffix))
   const listening = rows.filter(
-    (row) =>
-      row[TCP_COLUMNS.localAddress]?.endsWith(portSuffix) === true && row[TCP_COLUMNS.state] === TCP_LISTEN,
+    (row) => addresses.has(row[TCP_COLUMNS.localAddress] ?? '') && row[TCP_COLUMNS.state] === TCP_LISTEN,
   )
   return new Set(listening.flatMap((row) => row[TCP_COLUMNS.inode] ?? []))
+}
+
+/** Returns the addresses of a local host as /proc prints them: in hex, as little-endian words. */
+function procAddressesOf(hostname: string): string[] {
+  if (hostname === '[::1]') return [LOOPBACK_V6]
+  if (hostname === 'localhost') return [...procAddressesOf('127.0.0.1'), LOOPBACK_V6]
+
+  const v4 = Buffer.from(hostname.split('.').map(Number).toReversed()).toString('hex').toUpperCase()
+  return [v4, MAPPED_V4_PREFIX + v4]
 }
 
 function rowsOf(file: string): readonly (readonly string[])[] {

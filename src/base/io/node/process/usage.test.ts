@@ -30,6 +30,8 @@ test('findListenerPid finds the process behind a port or a socket', onLinux, asy
     const { port } = tcp.address() as AddressInfo
     assert.equal(findListenerPid(`ws://127.0.0.1:${port}`), process.pid)
     assert.equal(findListenerPid(`ipc:${path}`), process.pid)
+    assert.equal(findListenerPid(`http://localhost:${port}`), process.pid)
+    assert.equal(findListenerPid(`http://127.0.0.2:${port}`), undefined)
     assert.equal(findListenerPid(`http://10.0.0.1:${port}`), undefined)
     assert.equal(findListenerPid(`ipc:${path}.not`), undefined)
   } finally {
