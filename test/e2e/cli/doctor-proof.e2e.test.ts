@@ -46,6 +46,7 @@ test('doctor proves a block of geth with the source that a master would use', ne
   await t.test('at block 0, it does not claim that Drover works', async () => {
     const report = await doctor(ipc)
     assert.match(report, /^0 .* unknown block proof no block was proven: /)
+    assert.match(report, / unknown sizing not measured, /)
     assert.match(report, UNPROVEN)
   })
   await net.produce()
@@ -64,6 +65,7 @@ test('doctor proves a block of geth with the source that a master would use', ne
         RegExp(`^0 .* ok block proof proved block 2 \\(transactions: 1; source: ${source}\\)`),
       )
       assert.match(report, / ok calls the probe of the node's EVM succeeds\. /)
+      assert.match(report, / ok sizing from a sample of blocks 1 to 3, .* The feed grows by [\d.]+ MB a day/)
       assert.match(report, WORKS)
     })
   for (const [name, hidden] of Object.entries({ with: NO_WITNESS, without: NO_RULES }))

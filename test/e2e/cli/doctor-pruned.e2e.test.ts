@@ -70,6 +70,7 @@ test('doctor tells pruned history from short indexes', OPTIONS, async (t) => {
     await read(Number(oldest))
     await assert.rejects(read(Number(oldest) - 1))
   }
+  assert.match(line('sizing'), RegExp(`^ok: from a sample of blocks ${CUTOFF} to 100,`))
   assert.match(line('retention'), /^limited: .* prunes blocks or receipts too/)
   assert.match(
     (await doctor(pruned, '--genesis', net.genesisFile))('verification'),
