@@ -54,7 +54,7 @@ function render() {
   renderLoad(status.load)
   renderSyncProgress(status.independence)
   renderTraffic(traffic)
-  renderResources(members)
+  renderResources(status)
   renderEvents(events)
   renderDevControls(status)
   tick()

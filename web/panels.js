@@ -2,7 +2,7 @@
 import { byId, escapeHtml, setHtml, statusIcon } from './dom.js'
 import { formatApproxDuration, formatBytes, formatDuration, formatTime, UNKNOWN } from './format.js'
 
-/** @import { ClusterStatus, ResourceUsage, Member, Traffic } from '../src/cluster/status/contract.ts' */
+/** @import { ClusterStatus, StoreSize, Traffic } from '../src/cluster/status/contract.ts' */
 
 const WINDOW_SECONDS = 60
 const BAR_WIDTH = 10
@@ -41,21 +41,24 @@ const ROLE_LABELS = {
 
 /**
  * Renders CPU, memory and disk usage, averaged by role so that one replica can be compared with one node.
- * @param {readonly Member[]} members
+ * @param {ClusterStatus} status
  */
-export function renderResources(members) {
+export function renderResources({ members, stores }) {
   const rows = Object.entries(ROLE_LABELS).flatMap(([role, label]) => {
-    const usages = members.flatMap((member) =>
-      (member.isOnDemand ? 'onDemand' : member.role) === role && member.cost !== null ? [member.cost] : [],
-    )
+    const group = members.filter((member) => (member.isOnDemand ? 'onDemand' : member.role) === role)
+    const usages = group.flatMap((member) => member.cost ?? [])
     if (usages.length === 0) return []
     const note = usages.length > 1 ? ` <small>avg of ${usages.length}</small>` : ''
     const cores = mean(usages, (usage) => usage.cores)
     const cpu = cores === null ? UNKNOWN : cores.toFixed(2)
     const memory = formatBytes(mean(usages, (usage) => usage.memoryBytes))
     const disk = formatBytes(mean(usages, (usage) => usage.diskBytes))
-    return [`<tr><td>${label}${note}</td><td>${cpu}</td><td>${memory}</td><td>${disk}</td></tr>`]
+    const own = stores.filter((store) => group.some(({ id, role }) => id === store.id && role === store.role))
+    return [resourceRow([label + note, cpu, memory, disk + growthNote(own)])]
   })
+  for (const feed of stores.filter(({ role }) => role === 'feed'))
+    rows.push(resourceRow(['feed', UNKNOWN, UNKNOWN, formatBytes(feed.bytes) + growthNote([feed])]))
+
   const header = '<tr><th>Role</th><th>CPU cores</th><th>Memory</th><th>Disk</th></tr>'
   setHtml(
     'resources',
@@ -63,10 +66,22 @@ export function renderResources(members) {
   )
 }
 
+/** @param {readonly string[]} cells */
+function resourceRow(cells) {
+  return `<tr>${cells.map((cell) => `<td>${cell}</td>`).join('')}</tr>`
+}
+
+/** Formats the average growth of stores, if it is known and not zero. @param {readonly StoreSize[]} stores */
+function growthNote(stores) {
+  const bytes = mean(stores, (store) => store.bytesPerDay)
+  return bytes ? ` <small>${bytes < 0 ? '−' : '+'}${formatBytes(Math.abs(bytes))} a day</small>` : ''
+}
+
 /**
  * Averages the known values, or returns null if there are none.
- * @param {readonly ResourceUsage[]} usages
- * @param {(usage: ResourceUsage) => number | null} select
+ * @template T
+ * @param {readonly T[]} usages
+ * @param {(usage: T) => number | null} select
  */
 function mean(usages, select) {
   const values = usages.flatMap((usage) => select(usage) ?? [])

@@ -18,6 +18,7 @@ import {
   type ReportPart,
   REPORTING_ROLES,
 } from '#cluster/status/reports/member-report.ts'
+import { DiskGrowth } from '#cluster/status/reports/disk-growth.ts'
 import { RecentLoad } from '#cluster/status/reports/recent-load.ts'
 import { createReportRequester, createReportServer } from '#cluster/status/reports/service.ts'
 import { splitThread } from '#base/io/net/transport.ts'
@@ -75,12 +76,14 @@ export async function serveReports(
   const release = ownBuild()
   const readMetrics = (): MetricsSnapshot => [...standardSnapshot(), ...meter.snapshotAll()]
   const load = new RecentLoad(readMetrics)
+  const growth = new DiskGrowth()
   const fullReport = (): MemberReport => {
     const metrics = readMetrics()
     return {
       release,
       counters: countersOf(metrics),
       load: load.report(metrics, clock.nowMs()),
+      diskBytesPerDay: growth.bytesPerDay(),
       wallMs: clock.wallMs(),
       failingJobs: failingJobsIn(metrics),
       ...report(),
@@ -98,7 +101,11 @@ export async function serveReports(
   )
   scope.defer(() => listener.close())
 
-  monitorHealth({ report, load, disk }, runtime)
+  const sample = (nowMs: number): void => {
+    load.tick(nowMs)
+    if (disk) growth.tick(nowMs, () => countersOf(readMetrics()).diskBytes)
+  }
+  monitorHealth({ report, sample, disk }, runtime)
   return createCollector(fullReport, runtime)
 }
 
@@ -126,12 +133,13 @@ function mergeReportParts(
 
 interface HealthSources {
   readonly report: () => MemberReport
-  readonly load: RecentLoad
+  /** Takes the samples that are due of the load and of the disk's growth. */
+  readonly sample: (nowMs: number) => void
   readonly disk: DataDirectory | undefined
 }
 
 /** Samples the load, and updates the gauges of unreachable peers, free disk space and damage, until the scope closes. */
-function monitorHealth({ report, load, disk }: HealthSources, { clock, meter, scope }: Runtime): void {
+function monitorHealth({ report, sample, disk }: HealthSources, { clock, meter, scope }: Runtime): void {
   const unreachable = meter.gauge(
     'drover_peers_unreachable',
     'Peers that this process cannot reach, by their role. Kafka brokers count as feed, and members of etcd as control.',
@@ -150,7 +158,7 @@ function monitorHealth({ report, load, disk }: HealthSources, { clock, meter, sc
 
   scope.spawn('count unreachable peers', async (signal) => {
     for (;;) {
-      load.tick(clock.nowMs())
+      sample(clock.nowMs())
       if (disk) spare?.set(freeDiskBytes(disk.dataPath) - disk.freeDiskBytesMin)
 
       const { peers, damage } = report()

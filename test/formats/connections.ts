@@ -293,6 +293,7 @@ const REPORTS = {
     clientId: 'node',
     consumers: [{ kind: 'key', name: 'shop', reason: 'sends a transaction', calls: 7 }],
   },
+  withGrowth: { ...member, name: 'feed', role: 'feed', address: 'a:6', diskBytesPerDay: -8 },
 } satisfies Record<string, ClusterReports['reports'][number]>
 
 const STATUS: Format = {

@@ -211,16 +211,13 @@ export function renderTimings({ blocks, traffic: { p50Ms, p99Ms } }: ClusterStat
  * requires.
  */
 export function renderResources({ members }: ClusterStatus): readonly string[] {
-  const size = (bytes: number | null): string =>
-    bytes === null ? '–' : `${count(Math.ceil(bytes / 1e6))} MB`
-
   const rows: string[][] = []
   for (const { id, cost } of members) {
     if (cost?.cores == null) continue
-    rows.push([id, `${Math.round(100 * cost.cores)} %`, size(cost.memoryBytes), size(cost.diskBytes)])
+    rows.push([id, `${Math.round(100 * cost.cores)} %`, `${count(Math.ceil(cost.memoryBytes / 1e6))} MB`])
   }
 
-  return rows.length === 0 ? [] : ['', ...formatColumns([['member', 'CPU', 'memory', 'disk'], ...rows])]
+  return rows.length === 0 ? [] : ['', ...formatColumns([['member', 'CPU', 'memory'], ...rows])]
 }
 
 /** Formats a number with thousands separators. */

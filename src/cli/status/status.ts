@@ -16,6 +16,7 @@ import {
   renderUnreachable,
   ROWS_MAX,
 } from './cluster-view.ts'
+import { renderStores } from './stores-view.ts'
 import { renderLoad } from './load-view.ts'
 import { type MasterPosition, findMissingMasters } from '#service/feed/master-positions.ts'
 import { describePortable } from '#cluster/status/model/reads.ts'
@@ -75,7 +76,7 @@ export function renderStatus(
     if (details.showsAll) lines.push(...profileLines(report.masters))
   }
 
-  lines.push(...renderLoad(status, rowsMax), ...renderResources(status))
+  lines.push(...renderStores(status, rowsMax), ...renderLoad(status, rowsMax), ...renderResources(status))
   return `${lines.join('\n')}\n`
 }
 

@@ -37,6 +37,8 @@ export interface ClusterStatus extends Network {
   readonly reads: Reads | null
   /** The load on nodes and replicas. Null if no member reports its load. */
   readonly load: Load | null
+  /** The stores of the masters, the embedded feed and the replicas. */
+  readonly stores: readonly StoreSize[]
   /** The results of the gateways' self-check, which compares a sample of replicas' responses with a node's. */
   readonly selfCheck?: SelfCheckReport | undefined
   /**
@@ -238,6 +240,15 @@ export interface ResourceUsage {
   readonly cores: number | null
   readonly memoryBytes: number
   readonly diskBytes: number | null
+}
+
+/** The disk space of a member's data directory. That of a master has its local store. */
+export interface StoreSize {
+  readonly id: string
+  readonly role: 'master' | 'feed' | 'replica'
+  readonly bytes: number
+  /** Its growth at the rate of the last hour. Null during the member's first five minutes. */
+  readonly bytesPerDay: number | null
 }
 
 /** When a block reached each stage, from the node to the served head. */

@@ -90,6 +90,7 @@ test('the dashboard shows the timeline of each block, and the effects of its but
       /100 % of [\d,]+ reads.*replica [1-9].*node 0 %.*No differences in [\d,]+ reads/,
     )
     assert.match(await waitForText(page, '#resources', /gateway avg of 2/), /^RoleCPU coresMemoryDiskmaster/)
+    await waitForText(page, '#resources', /feed\W+[\d.]+ [kKM]B$/)
     await waitForText(page, '#chain', /^chain 31337 · anvil [\d.]+ · .* old$/)
     assert.equal(await waitForText(page, '#release', /\d/), ownRelease())
     const links = (await page.evaluate('[...document.links].map(({ href }) => href)')) as string[]

@@ -21,6 +21,7 @@ import { createClockOffsets } from './clock-offsets.ts'
 import { createEventLog, historyKey } from './event-log.ts'
 import { describeGateways, mergeGateways } from './gateways.ts'
 import { independenceOf } from './independence.ts'
+import { describeStores } from './stores.ts'
 import { summarizeLoad } from './load.ts'
 import { describeMembers, highest, type MemberRow } from './members.ts'
 import { summarizeNetwork } from './network-summary.ts'
@@ -157,6 +158,7 @@ export class ViewModel {
       releases,
       ...input,
       load: summarizeLoad(reports, report),
+      stores: describeStores(reports),
       independence: last === undefined ? null : independenceOf(last),
       blocks,
       events: this.#eventLog.events(),

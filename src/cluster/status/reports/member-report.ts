@@ -78,6 +78,8 @@ export interface MemberReport extends Omit<MemberAddress, 'role'> {
    * Its load over the last minute. Release 0.3.0 reports neither this field nor `clientId` and `consumers`.
    */
   readonly load?: LoadReport | undefined
+  /** The growth of its data directory at the rate of the last hour. Release 0.4.0 does not report it. */
+  readonly diskBytesPerDay?: number | undefined
   /** Identifies a master's node, which other masters may share. */
   readonly clientId?: string | undefined
   /** The contracts, functions and API keys for which a gateway needed the node most. */
@@ -232,6 +234,7 @@ const memberReport: Schema<MemberReport> = v.object({
   counters: v.optional(counters),
   clientCounters: v.optional(counters),
   load: v.optional(loadReport),
+  diskBytesPerDay: amount,
   clientId: v.optional(text),
   consumers: v.optional(list(v.object({ kind: text, name: text, reason: text, calls: v.number() }))),
   wallMs: amount,
