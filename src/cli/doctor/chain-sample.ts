@@ -4,7 +4,8 @@
  * Each step reads fewer blocks than the one before, because each costs the node more:
  * 1. Headers from all over the last day give the block time and the mean *weight* of a block, its gas.
  * 2. Some of those blocks, with their receipts, give the bytes that a unit of weight adds to a store.
- * 3. A few of the newest blocks are proven, which gives the same for their state changes.
+ * 3. A few of the newest blocks are proven, which gives the state changes of a transaction or a log.
+ *    Gas predicts those badly, because a block may spend it on computation.
  *
  * Blocks are chosen in proportion to their weight, so a chain whose blocks are mostly empty is measured on the
  * others (the Hansen–Hurwitz estimator). Requests are sent one block at a time, and each step ends at its limits.
@@ -16,7 +17,7 @@ import { Fault } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Compressor } from '#base/io/compress.ts'
 import { encodeBlockFrame, encodeFrame } from '#cluster/feed/codec/frame.ts'
-import { estimateBlockBytes, estimateChangeBytes } from '#store/block-size-estimate.ts'
+import { type ChangeBytes, estimateBlockBytes, estimateChangeBytes } from '#store/block-size-estimate.ts'
 
 export const DAY_SECONDS = 86_400
 /** The range of the sample is a day, within these bounds. The upper one is a day of blocks of 50 ms. */
@@ -94,6 +95,7 @@ export async function sampleChain(oldest: number, deps: Deps): Promise<ChainSamp
   const contents = scaleTo(weight, blocks, (frame) => ({
     blocks: estimateBlockBytes(frame, compress),
     frame: encodeBlockFrame(frame, compress).length,
+    items: countItems(frame),
   }))
 
   // Look up the head again, because a fast chain may have pruned the state of the old one by now.
@@ -102,8 +104,10 @@ export async function sampleChain(oldest: number, deps: Deps): Promise<ChainSamp
   const proven = await drawBlocks(newest, { count: PROVEN_MAX, read: reader.prove }, deps)
   const frames = proven.map(({ value }) => value)
   const changeBytes = estimateChangeBytes(frames, compress)
-  const changes = scaleTo(weight, proven, (frame, i) => ({
-    ...(changeBytes[i] as (typeof changeBytes)[number]),
+  const provenItems = scaleTo(weight, proven, (frame) => ({ items: countItems(frame) }))
+  const itemsRatio = contents && provenItems ? contents.items / provenItems.items : 1
+  const changes = scaleTo(weight * itemsRatio, proven, (frame, i) => ({
+    ...(changeBytes[i] as ChangeBytes),
     frame: encodeFrame(frame, compress).length - encodeBlockFrame(frame, compress).length,
   }))
 
@@ -195,6 +199,11 @@ function scaleTo<T, Key extends string>(
   }
   const keys = Object.keys(figures[0]) as Key[]
   return Object.fromEntries(keys.map((key) => [key, scale(key)])) as Record<Key, number>
+}
+
+/** Counts what changes state in a block: the block itself, its transactions, and the actions that logs stand for. */
+function countItems({ receipts }: BlockFrame): number {
+  return receipts.reduce((sum, { logs }) => sum + 1 + logs.length, 1)
 }
 
 function weightOf({ gasUsed }: Header): number {
