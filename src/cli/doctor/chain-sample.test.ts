@@ -148,6 +148,17 @@ for (const { name, chain, expected } of REPORTS)
     assert.match(describeSizing(size((await sample(chain)).found), { ageSeconds: 0 }), expected)
   })
 
+test('describeSizing says how many days of blocks fit a disk that is too small for the default', async () => {
+  const sizing = size((await sample({ head: 1_000, blockTimeMs: 200 })).found)
+  const withRoomFor = (days: number): string => {
+    const roomBytes = Number(sizing.replicaBytes.stateHistory) + days * Number(sizing.bytesPerDay.blocks)
+    return describeSizing(sizing, { roomBytes, ageSeconds: 0 })
+  }
+
+  assert.match(withRoomFor(10), /stops after at most 5\.0 days/)
+  assert.doesNotMatch(withRoomFor(61), /stops after/)
+})
+
 test('describeSizing says that the blocks of a node that is far behind are old', async () => {
   const { found } = await sample({ head: 1_000, blockTimeMs: 200 })
   assert.match(describeSizing(size(found), { ageSeconds: 30 * 86_400 }), /These blocks are 30\.0 d old/)

@@ -5,6 +5,7 @@
 import { parseHorizon } from '#base/lib/units.ts'
 import { assert } from '#base/lib/assert.ts'
 import { HEARTBEAT_MS } from '#master/options.ts'
+import { defaultBlockBytesMax } from '#replica/backfill/options.ts'
 import { replicaOptions } from '#replica/rpc/options.ts'
 import { formatDuration, formatSize } from '#service/snapshot/progress.ts'
 import { estimateStore } from '#store/size-estimate.ts'
@@ -134,6 +135,7 @@ export function describeSizing(
     'the state history': replicaBytes.stateHistory,
   })
   if (disk) lines.push(`A replica's disk: ${disk}.`)
+  if (context.roomBytes !== undefined) lines.push(...describeFit(sizing, context.roomBytes))
 
   const growth = listSizes({ blocks, 'state history': stateHistory, 'state at most': state })
   lines.push(`Its growth ${unit}, until its windows are full: ${growth}.`)
@@ -156,6 +158,16 @@ export function describeSizing(
   ].filter(Boolean)
   if (missing.length > 0) lines.push(`Not measured: ${missing.join('; ')}.`)
   return lines.join('\n')
+}
+
+/** Says how many days of blocks a new replica keeps by default, if its volume has no room for all of them. */
+function describeFit({ replicaBytes, bytesPerDay }: Sizing, roomBytes: number): string[] {
+  if (!bytesPerDay.blocks) return []
+
+  const otherBytes = (replicaBytes.state ?? 0) + (replicaBytes.stateHistory ?? 0)
+  const days = defaultBlockBytesMax(roomBytes - otherBytes, 1) / bytesPerDay.blocks
+  if (days >= DEFAULT_BLOCK_DAYS) return []
+  return [`On this disk, its default block history stops after at most ${days.toFixed(1)} days.`]
 }
 
 /** Lists the sizes that are known, such as `blocks 1.5 GB`. */
