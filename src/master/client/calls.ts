@@ -28,6 +28,11 @@ export type RpcOutcome =
     }
   | { readonly error: RpcError }
 
+/** Sends calls to a node, over one connection or a pool. */
+export interface Requester {
+  request(method: string, params: readonly unknown[]): Promise<RpcOutcome>
+}
+
 /** `unparsed` lets a large result be an `UnparsedResponse`, so that another thread can parse it. */
 export type ResultForm = 'unparsed'
 

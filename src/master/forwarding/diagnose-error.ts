@@ -5,8 +5,7 @@
  */
 import { hasUnknownMessage, isIndependentOfHead, withKind } from '#ethereum/rpc/dialect/client-errors.ts'
 import { CODE } from '#ethereum/rpc/server/errors.ts'
-import type { RpcOutcome } from '#master/client/calls.ts'
-import type { ExecutionClient } from '#master/client/client.ts'
+import type { Requester, RpcOutcome } from '#master/client/calls.ts'
 import { canonicalNumberOf } from '#master/profile/adapt-calls.ts'
 import { needOf } from '#ethereum/rpc/methods/need.ts'
 import { PASS_THROUGH } from '#ethereum/rpc/pass-through/table.ts'
@@ -29,7 +28,7 @@ const NO_STATE: RpcOutcome = {
  * @throws the errors of ExecutionClient.request
  */
 export async function diagnoseError(
-  client: Pick<ExecutionClient, 'request'>,
+  client: Requester,
   outcome: RpcOutcome,
   {
     method,

@@ -43,8 +43,7 @@ import {
 } from '#ethereum/rpc/client/revealed-head.ts'
 import { CLIENT_HEAD, type ClientState } from '#cluster/link/codec/master-status.ts'
 import type { ConnectionPool, PooledCall } from '#master/client/connection-pool.ts'
-import { type RpcError, type RpcOutcome } from '#master/client/calls.ts'
-import type { ExecutionClient } from '#master/client/client.ts'
+import type { Requester, RpcError, RpcOutcome } from '#master/client/calls.ts'
 import type { RequestCause } from '#master/client/request-count.ts'
 import {
   classifyError,
@@ -591,7 +590,7 @@ class Forwarder {
     // lacks is derived from others, if the gate examines the call, or if the call is repeated after a reorg.
     let hasRequested = call.isSent
     const checker = this.#checkerFor(call, signal)
-    const request: ExecutionClient['request'] = (name, values) => {
+    const request: Requester['request'] = (name, values) => {
       if (hasRequested) return checker.request(name, values, { ...options, cause: 'check' })
       hasRequested = true
       return this.#request(name, values, options)
@@ -714,7 +713,7 @@ function isUnsent(error: unknown): boolean {
 }
 
 /** Returns a function that sends each distinct call to the node only once. */
-function onceEach(client: Pick<ExecutionClient, 'request'>): ExecutionClient['request'] {
+function onceEach(client: Requester): Requester['request'] {
   const sent = new Map<string, Promise<RpcOutcome>>()
   return (method, params) => {
     const key = JSON.stringify([method, params])
@@ -754,7 +753,7 @@ function tooLarge(reason: string): RpcError {
 }
 
 /** Returns a function that checks whether a block is canonical at the node. Concurrent checks of one height share a read. */
-function createChainCheck(client: Pick<ExecutionClient, 'request'>): (at: Call['at']) => Promise<boolean> {
+function createChainCheck(client: Requester): (at: Call['at']) => Promise<boolean> {
   const reads = new LRUCache<string, () => Promise<RpcOutcome>>({ max: CHECKED_HEIGHTS_MAX })
   return async (at) => {
     if (at === undefined) return true

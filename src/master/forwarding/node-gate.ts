@@ -10,8 +10,7 @@
  * A result that the size limit has truncated is never returned, because it looks like a complete one.
  */
 import { RESPONSE_BYTES_MAX } from '#master/client-limits.ts'
-import type { RpcOutcome } from '#master/client/calls.ts'
-import type { ExecutionClient } from '#master/client/client.ts'
+import type { Requester, RpcOutcome } from '#master/client/calls.ts'
 import { classifyError, withKind } from '#ethereum/rpc/dialect/client-errors.ts'
 import { toClientParams } from '#ethereum/rpc/dialect/client-params.ts'
 import { CODE, RpcFailure } from '#ethereum/rpc/server/errors.ts'
@@ -87,7 +86,7 @@ export interface GatedCall {
 type Send = (params: readonly unknown[], method?: string) => Promise<RpcOutcome>
 
 export interface GateDeps {
-  readonly client: Pick<ExecutionClient, 'request'>
+  readonly client: Requester
   /** The node's own gas cap, if it is known. 0 means none. */
   readonly gasCap?: () => number | undefined
   /** Returns the node's head as of the last poll. */

@@ -148,7 +148,7 @@ for (const fork of ['osaka', 'amsterdam'] as const)
         const fetched = (await prover.fetch(hash)) ?? assert.fail('the node lacks the block')
         assert('block' in fetched, 'the node lacks the state')
         const { block } = fetched
-        assert(!('rlp' in block), 'a block that needs proofs is decoded')
+        assert(!('rlp' in block || 'hashes' in block), 'a block that needs proofs is decoded')
         const executed = executeBlock(block, genesis.config.rulesAt(number, block.header.timestamp), whole)
         if (executed.kind === 'rejected') assert.fail(executed.reason)
         whole.applyDelta(executed.delta)
