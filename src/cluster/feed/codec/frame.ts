@@ -30,7 +30,7 @@ import { isOpaque, type Transaction } from '#ethereum/chain/transaction/transact
 import { decodeAnyTransaction } from '#ethereum/chain/transaction/transaction-rlp.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import type { ByteList } from '#base/lib/byte-list.ts'
-import { concatBytes, equalBytes, fromUtf8, type Hex, toHex } from '#base/lib/bytes.ts'
+import { concatBytes, equalBytes, fromUtf8, type Hex, releaseIfLong, toHex } from '#base/lib/bytes.ts'
 import { Fault, messageOf, unlessFault } from '#base/lib/fault.ts'
 import type { FramePart } from '#cluster/feed/records/records.ts'
 import { fixed, level, malformed, enumName, enumValue } from './convert.ts'
@@ -70,6 +70,12 @@ export function flattenFrame(frame: Frame): FlatFrame {
 export function encodeFlatFrame(frame: FlatFrame, compressor: Compressor): Uint8Array {
   const { block, delta, before } = frame
   const pack = (raw: Uint8Array) => packSection(raw, compressor) as never
+  // Free the largest section at once, unless it is stored uncompressed. A block full of logs has tens of megabytes.
+  const packAndRelease = (raw: Uint8Array) => {
+    const section = pack(raw)
+    if (compressor.codec !== 'stored') releaseIfLong(raw)
+    return section
+  }
 
   return toBinary(
     FrameSchema,
@@ -80,7 +86,7 @@ export function encodeFlatFrame(frame: FlatFrame, compressor: Compressor): Uint8
       level: enumValue(LEVELS, frame.level),
       sendersClaimed: block.areSendersClaimed,
       transactions: pack(encodeTransactions(block)),
-      receipts: pack(encodeReceipts(block.receipts)),
+      receipts: packAndRelease(encodeReceipts(block.receipts)),
       delta: pack(encodeDelta(delta)),
       ommers: block.ommers.map(({ rlp }) => rlp),
       ...(block.withdrawals && { withdrawals: withdrawalFields(block.withdrawals) as never }),

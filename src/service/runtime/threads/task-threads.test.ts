@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { silent } from '#base/io/logger.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
 import type { TaskContext } from '#base/io/workers.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { TaskThreads } from './task-threads.ts'
@@ -18,25 +19,25 @@ const SOURCE = `
 const MAIN_THREAD = 0
 
 function open(t: TestContext) {
-  const time = { nowMs: 0 }
+  const clock = createVirtualClock()
   const warnings: string[] = []
   const tasks = { thread: (_: undefined, _host: TaskContext) => MAIN_THREAD }
   const threads = new TaskThreads(
     { name: 'test', entry: new URL(`data:text/javascript,${encodeURIComponent(SOURCE)}`), size: 2 },
     {
       tasks,
-      clock: { nowMs: () => time.nowMs },
+      clock,
       log: { ...silent, warn: (message) => void warnings.push(message) },
     },
   )
   t.after(() => threads.stop())
 
   const run = (mustCrash = (): boolean => false) => threads.run('thread', undefined, { host: { mustCrash } })
-  return { threads, run, time, warnings }
+  return { threads, run, clock, warnings }
 }
 
-test('TaskThreads uses no thread before heavy work, and then all of them', async (t) => {
-  const { threads, run, warnings } = open(t)
+test('TaskThreads uses all threads from heavy work on, until they are idle', async (t) => {
+  const { threads, run, clock, warnings } = open(t)
   assert.deepEqual([threads.count(), await run()], [1, MAIN_THREAD])
 
   threads.useThreads()
@@ -48,11 +49,16 @@ test('TaskThreads uses no thread before heavy work, and then all of them', async
     throw new Fault('thread/failed', 'of the host')
   }
   await assert.rejects(run(refuse), { message: 'of the host' })
+
+  await clock.advance(300_000)
+  assert.equal(await run(), MAIN_THREAD)
+  threads.useThreads()
+  assert.ok(![MAIN_THREAD, ...ids].includes(await run()))
   assert.deepEqual(warnings, [])
 })
 
 test('TaskThreads repeats the task of a crashed thread, and does without threads while they keep crashing', async (t) => {
-  const { threads, run, time, warnings } = open(t)
+  const { threads, run, clock, warnings } = open(t)
   threads.useThreads()
 
   let crashes = 1
@@ -63,6 +69,6 @@ test('TaskThreads repeats the task of a crashed thread, and does without threads
   threads.useThreads()
   assert.equal(await run(), MAIN_THREAD)
 
-  time.nowMs = 60_000
+  await clock.advance(60_000)
   assert.notEqual(await run(), MAIN_THREAD)
 })

@@ -6,9 +6,9 @@
  * the calling thread for a while. A task's result therefore never depends on a thread's survival.
  */
 import { Channel, type ChannelMailbox } from '#base/io/channel.ts'
-import type { Clock } from '#base/io/clock.ts'
+import type { Clock, Timer } from '#base/io/clock.ts'
 import type { Logger } from '#base/io/logger.ts'
-import { createBufferSweeper } from '#base/io/node/memory/memory.ts'
+import { collectGarbage } from '#base/io/node/memory/memory.ts'
 import { callHost, inlineWorkers, type TaskOptions, type TaskTable, type Workers } from '#base/io/workers.ts'
 import { Fault, messageOf } from '#base/lib/fault.ts'
 import { type PoolSpec, ThreadPool } from './thread-pool.ts'
@@ -17,8 +17,10 @@ import { type PoolSpec, ThreadPool } from './thread-pool.ts'
 const ATTEMPTS_MAX = 2
 /** How long no thread is used after a task has failed on each of them. */
 const PAUSE_MS = 60_000
-/** Smaller inputs allocate so many objects for their size that V8's own collections free their buffers in time. */
-const SWEPT_INPUT_BYTES_MIN = 1024 * 1024
+/** The threads stop after this time without a task, and heavy work must be reported again. */
+const IDLE_MS = 300_000
+/** A task with more input than this takes longer than a full collection of its thread. */
+const LARGE_INPUT_BYTES = 2 ** 20
 
 interface ThreadMethods {
   run(task: { readonly id: number; readonly name: string; readonly input: unknown }): unknown
@@ -33,7 +35,7 @@ interface HostMethods {
 export class TaskThreads<Tasks extends TaskTable<Tasks>> implements Workers<Tasks> {
   readonly #pool: ThreadPool<ThreadMethods, HostMethods>
   readonly #inline: Workers<Tasks>
-  readonly #clock: Pick<Clock, 'nowMs'>
+  readonly #clock: Pick<Clock, 'nowMs' | 'after'>
 
   /** The options of the tasks that are running on threads, by ID. */
   readonly #running = new Map<number, TaskOptions>()
@@ -46,6 +48,7 @@ export class TaskThreads<Tasks extends TaskTable<Tasks>> implements Workers<Task
 
   /** The time from which tasks run on threads. */
   #threadsFromMs = Number.POSITIVE_INFINITY
+  #idleTimer: Timer | undefined
   #isStopped = false
 
   /** @param deps.tasks the tasks for the calling thread */
@@ -55,7 +58,7 @@ export class TaskThreads<Tasks extends TaskTable<Tasks>> implements Workers<Task
       tasks,
       clock,
       log,
-    }: { readonly tasks: Tasks; readonly clock: Pick<Clock, 'nowMs'>; readonly log: Logger },
+    }: { readonly tasks: Tasks; readonly clock: Pick<Clock, 'nowMs' | 'after'>; readonly log: Logger },
   ) {
     this.#inline = inlineWorkers(tasks)
     this.#clock = clock
@@ -98,6 +101,7 @@ export class TaskThreads<Tasks extends TaskTable<Tasks>> implements Workers<Task
   /** Stops the threads for good. Their tasks reject with Fault scope/closed. */
   stop(): Promise<void> {
     this.#isStopped = true
+    this.#idleTimer?.cancel()
     return this.#pool.stop()
   }
 
@@ -110,6 +114,7 @@ export class TaskThreads<Tasks extends TaskTable<Tasks>> implements Workers<Task
     const id = ++this.#lastId
     const weight = options.host === undefined ? 1 : 0
 
+    this.#idleTimer?.cancel()
     this.#running.set(id, options)
     this.#computing[lane] = (this.#computing[lane] ?? 0) + weight
     try {
@@ -117,7 +122,14 @@ export class TaskThreads<Tasks extends TaskTable<Tasks>> implements Workers<Task
     } finally {
       this.#running.delete(id)
       this.#computing[lane] -= weight
+      if (this.#running.size === 0 && !this.#isStopped)
+        this.#idleTimer = this.#clock.after(IDLE_MS, () => this.#onIdle())
     }
+  }
+
+  #onIdle(): void {
+    this.#threadsFromMs = Number.POSITIVE_INFINITY
+    void this.#pool.stop()
   }
 
   /** Returns the least busy thread. Equally busy ones take turns, so that the longer tasks of a block spread out. */
@@ -139,12 +151,11 @@ export class TaskThreads<Tasks extends TaskTable<Tasks>> implements Workers<Task
 /** Serves tasks in a thread of `TaskThreads`. */
 export function serveTasks<Tasks extends TaskTable<Tasks>>(mailbox: ChannelMailbox, tasks: Tasks): void {
   const channel = new Channel<ThreadMethods, HostMethods>(mailbox)
-  const sweep = createBufferSweeper()
   channel.serve({
     run({ id, name, input }) {
-      // Collect the buffers of earlier large tasks, before each thread has piled up tens of megabytes of them.
-      const bytes = bytesIn(input)
-      if (bytes > SWEPT_INPUT_BYTES_MIN) sweep(bytes)
+      // Collect after a large task. Its objects have reached the old generation, where each thread would pile up tens
+      // of megabytes of them.
+      if (bytesIn(input) > LARGE_INPUT_BYTES) setImmediate(collectGarbage)
 
       const request = (method: string, argument: unknown) => channel.request('host', { id, method, argument })
       return tasks[name as keyof Tasks](
