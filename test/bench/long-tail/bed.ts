@@ -1,6 +1,7 @@
 /** The test bed of the model: a node that has its accounts, and a cluster that attaches to that node. */
 import { writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { KnownChain } from '#ethereum/chain/fork/known-chains.ts'
 import type { Hex } from '#base/lib/bytes.ts'
 import { FULL_SPEED } from '#test/bench/workload/deployment.ts'
@@ -22,7 +23,7 @@ import { type Request, requestOf, transfer } from './requests.ts'
 const WAIT_MS = 600_000
 const TRADER = 'trader'
 /** Base's node writes its database, from which replicas copy the state, once it has about 70 blocks in memory. */
-const BASE_BLOCKS = { beforeAttaching: 80, finality: 100, transfers: 4 }
+const BASE_BLOCKS = { beforeAttaching: 80, finality: 10, transfers: 4 }
 
 export interface Model {
   readonly size: Size
@@ -169,6 +170,9 @@ export async function untilReady({ node, cluster }: Bed): Promise<void> {
   const { replicas, gateway } = cluster
   for (const { url } of replicas)
     await waitFor('the full state', WAIT_MS, async () => {
+      // Go on building on a chain with a rhythm, because the node's database may have to reach the cluster's first block.
+      if (node.blockMs !== undefined) await Promise.all([node.mine(), sleep(node.blockMs)])
+
       const metrics = await (await fetch(`${url}/metrics`)).text()
       return metrics.includes(`\n${SYNC_PROGRESS_METRIC} 1\n`) || undefined
     })

@@ -14,6 +14,7 @@ import {
   MARKER,
   slotOf,
   textSlot,
+  TOKEN_STANDARDS,
   tokenAddress,
   tokenInput,
   type TokenStandard,
@@ -47,7 +48,7 @@ const ACCOUNTS: Accounts = {
   [HOLDER]: { balance: 10n ** 18n },
 }
 
-for (const standard of ['CAS20'] as TokenStandard[])
+for (const standard of Object.keys(TOKEN_STANDARDS) as TokenStandard[])
   test(`the reads of ${standard} tokens have the results and the gas that their node has returned`, async (t) => {
     const json = zstdDecompressSync(readFileSync(recordingPath(standard))).toString()
     const { accounts, exchanges }: Recording = JSON.parse(json)
