@@ -9,6 +9,7 @@
 import { blocksLasting } from '#ethereum/chain/block/window.ts'
 import { LRUCache } from 'lru-cache'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import type { AnnouncedHeader } from './client/client.ts'
 
 /**
  * How many announcements are kept while the master is busy. Once an announcement is evicted, the master no
@@ -16,7 +17,16 @@ import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
  */
 const ANNOUNCED_MAX = blocksLasting(5 * 60_000)
 
+const HASH = /^0x[\da-f]{64}$/
+
+/** What the chain walker needs of a block to plan a branch. */
+export interface Link {
+  readonly parentHash: BlockHash
+  readonly gasUsed: number
+}
+
 export class AnnouncedHeads {
+  readonly #links = new LRUCache<string, Link>({ max: ANNOUNCED_MAX })
   /** The announced heads for which `consume` has not been called yet. */
   readonly #unconsumed = new LRUCache<string, true>({ max: ANNOUNCED_MAX })
   /** For each announced head, the head that was announced just before it. */
@@ -27,7 +37,10 @@ export class AnnouncedHeads {
   #run: { last?: BlockHash } = {}
 
   /** Records an announcement. */
-  add(hash: string): void {
+  add({ hash, parentHash, gasUsed }: AnnouncedHeader): void {
+    if (typeof parentHash === 'string' && HASH.test(parentHash))
+      this.#links.set(hash, { parentHash: parentHash as BlockHash, gasUsed: Number(gasUsed) || 0 })
+
     const { last } = this.#run
     if (last === undefined) this.#previous.delete(hash)
     else if (last !== hash) this.#previous.set(hash, last)
@@ -47,6 +60,11 @@ export class AnnouncedHeads {
     const head = await fetchHead()
     if (head !== undefined) run.last ??= head.hash
     return head
+  }
+
+  /** Returns the parent and the gas of a block, if the node has announced them. */
+  linkOf(hash: BlockHash): Link | undefined {
+    return this.#links.get(hash)
   }
 
   /** Returns the head from which the node moved straight to `hash`, if that is known. */

@@ -136,7 +136,11 @@ test('ChainWalker does not mistake temporary errors of a node that is far ahead 
 /** Returns the heads that a walker at block 3 publishes on its way along a branch from block 1. */
 async function headsUpTo(
   target: number,
-  { isAnnounced, rows }: { readonly isAnnounced: (number: number) => boolean; readonly rows: number },
+  {
+    isAnnounced,
+    rows,
+    fetchedHeaders,
+  }: { isAnnounced: (number: number) => boolean; rows: number; fetchedHeaders?: number[] },
 ): Promise<number[]> {
   const chain = createChainBuilder()
   const headers = Array.from({ length: target }, () => chain.next().block.header)
@@ -145,12 +149,15 @@ async function headsUpTo(
   const own = new Map([first, refAt(2), refAt(3)].map(({ number, hash }) => [number, hash]))
   const request = async (what: string, { number }: BlockRef) => (what === 'undoTo' ? first : own.get(number))
   const announced = new AnnouncedHeads()
-  for (const { number, hash } of headers) if (isAnnounced(number)) announced.add(hash)
+  for (const header of headers) if (isAnnounced(header.number)) announced.add(header)
   const named: number[] = []
   const walk = new ChainWalker(refAt(3), {
     clock: createVirtualClock(),
     client: {
-      call: async (_: string, [hash]: unknown[]) => headerJson(headerOf(hash)),
+      async call(_: string, [hash]: unknown[]) {
+        fetchedHeaders?.push(headerOf(hash).number)
+        return headerJson(headerOf(hash))
+      },
     } as unknown as ExecutionClient,
     executor: { request } as unknown as ExecutorClient,
     fetch: async (hash) => ({ header: headerOf(hash) }),
@@ -173,6 +180,14 @@ async function headsUpTo(
 
 test('ChainWalker publishes announced heads on the way, but none below the old head', async () => {
   assert.deepEqual(await headsUpTo(6, { isAnnounced: (number) => number !== 5, rows: 20 }), [3, 4, 6])
+})
+
+test('ChainWalker fetches no header to find its way along announced heads', async () => {
+  const fetchedHeaders: number[] = []
+
+  await headsUpTo(12, { isAnnounced: (number) => number !== 7, rows: 20, fetchedHeaders })
+
+  assert.deepEqual(fetchedHeaders, [7])
 })
 
 test('ChainWalker catches up in steps that a replica applies in one transaction, whatever the size of the blocks', async () => {
@@ -274,15 +289,15 @@ test('AnnouncedHeads knows a previous head only within one connection', async ()
   const announced = new AnnouncedHeads()
   const observe = (hash: string) => announced.observe(async () => ({ hash: hash as BlockHash }))
   await observe('0x1')
-  announced.add('0x2')
+  announced.add({ hash: '0x2' })
   await observe('0x3') // a response may overtake the announcement
-  announced.add('0x3')
+  announced.add({ hash: '0x3' })
   announced.interrupt()
   const stale = observe('0x4')
   announced.interrupt()
   await stale
-  announced.add('0x7')
-  announced.add('0x9')
+  announced.add({ hash: '0x7' })
+  announced.add({ hash: '0x9' })
   assert.deepEqual(
     ['0x2', '0x3', '0x7', '0x9'].map((hash) => announced.previous(hash)),
     ['0x1', '0x2', undefined, '0x7'],

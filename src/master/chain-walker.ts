@@ -17,6 +17,7 @@ import { Backoff } from '#base/lib/backoff.ts'
 import { Fault, faultCode } from '#base/lib/fault.ts'
 import type { Clock } from '#base/io/clock.ts'
 import { type Logger, type ProblemLog, createProblemLog } from '#base/io/logger.ts'
+import type { AnnouncedHeads, Link } from './announced-heads.ts'
 import type { ExecutionClient } from './client/client.ts'
 import { type ClientHead, fetchHeader, fetchRef, fetchRefWithGas } from './client/fetch.ts'
 import { isRefusal } from './client/transient-errors.ts'
@@ -104,11 +105,8 @@ export interface ChainWalkerDeps<Fetched extends WithHeader = WithHeader> {
    * True if the feed may continue at a newer block after a gap. A feed that starts at the genesis may not.
    */
   readonly canSkip?: boolean
-  /**
-   * The heads that the node announced while this master was busy. `consume` returns whether a block is one of
-   * them, and forgets it.
-   */
-  readonly announced?: { consume(hash: BlockHash): boolean }
+  /** The heads that the node announced while this master was busy. */
+  readonly announced?: Pick<AnnouncedHeads, 'consume' | 'linkOf'>
   /** Called with the former local head when a reorg on the node has dropped it. */
   readonly onReorg?: (dropped: BlockHash) => Promise<void>
   /** Returns whether any change source can prove this block's changes, regardless of the local head. */
@@ -451,16 +449,10 @@ interface TargetedBranch extends Branch {
   readonly target: BlockRef
 }
 
-/** What a header tells about its block. */
-interface Link {
-  readonly parent: BlockRef
-  readonly gasUsed: number
-}
-
 /** Finds the branch that connects the local chain to a block of the node. */
 class BranchFinder {
   readonly #head: () => BlockRef
-  readonly #deps: Pick<ChainWalkerDeps, 'client' | 'executor'>
+  readonly #deps: Pick<ChainWalkerDeps, 'client' | 'executor' | 'announced'>
   readonly #missingBlock: ProblemLog
   readonly #deepFork: ProblemLog
   /**
@@ -470,7 +462,10 @@ class BranchFinder {
   readonly #parents = new Map<BlockHash, Link>()
 
   /** @param head returns the local head */
-  constructor(head: () => BlockRef, deps: Pick<ChainWalkerDeps, 'client' | 'executor' | 'log'>) {
+  constructor(
+    head: () => BlockRef,
+    deps: Pick<ChainWalkerDeps, 'client' | 'executor' | 'announced' | 'log'>,
+  ) {
     this.#head = head
     this.#deps = deps
     this.#missingBlock = createProblemLog(deps.log, {
@@ -538,7 +533,7 @@ class BranchFinder {
       }
 
       blocks.push({ hash: cursor.hash, gasUsed: link.gasUsed })
-      cursor = link.parent
+      cursor = { number: cursor.number - 1, hash: link.parentHash }
     }
 
     this.#missingBlock.resolved()
@@ -547,16 +542,15 @@ class BranchFinder {
 
   /** Returns a block's parent and gas, or undefined if the node does not have the block. */
   async #linkOf(hash: BlockHash): Promise<Link | undefined> {
-    const known = this.#parents.get(hash)
+    // Prefer the announcement. With a round trip for each block, a master that is behind a fast chain would
+    // stay behind.
+    const known = this.#deps.announced?.linkOf(hash) ?? this.#parents.get(hash)
     if (known !== undefined) return known
 
     const header = await fetchHeader(this.#deps.client, hash)
     if (header === undefined) return undefined
 
-    const link = {
-      parent: { number: header.number - 1, hash: header.parentHash },
-      gasUsed: Number(header.gasUsed),
-    }
+    const link = { parentHash: header.parentHash, gasUsed: Number(header.gasUsed) }
     if (this.#parents.size >= PARENTS_MAX) this.#parents.clear()
     this.#parents.set(hash, link)
     return link

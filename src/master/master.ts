@@ -283,7 +283,7 @@ class StagedMaster implements Master {
     forwarding.defer(() => pipeline.close())
 
     try {
-      forwarding.spawn('client', (until) => client.run((hash) => this.#nodeHead.onAnnouncement(hash), until))
+      forwarding.spawn('client', (until) => client.run((head) => this.#nodeHead.onAnnouncement(head), until))
       forwarding.spawn('watch node and feed', (until) => this.#health.run(until))
       pipeline.spawn('executor', async (until) => executorFailed && orAborted(executorFailed, until))
       pipeline.spawn('follow', (until) => this.#runPipeline(forwarding, pipeline, until))

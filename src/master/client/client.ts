@@ -33,8 +33,15 @@ import { assertIpcMethod } from './ipc-allowlist.ts'
 import { type SizeLimits, STREAMED_BYTES_MIN } from '#ethereum/rpc/client/large-responses.ts'
 import { UNPARSED_BYTES_MIN } from '#ethereum/rpc/client/unparsed-response.ts'
 
-/** Called when the head may have changed. `announced` is the new head's hash, if the node sent it. */
-type OnHead = (announced?: string) => void
+/** The header in a `newHeads` notification, as the node has sent it. */
+export interface AnnouncedHeader {
+  readonly hash: string
+  readonly parentHash?: unknown
+  readonly gasUsed?: unknown
+}
+
+/** Called when the head may have changed, with the new head if the node has sent it. */
+type OnHead = (announced?: AnnouncedHeader) => void
 
 export interface ExecutionClient {
   /**
@@ -347,8 +354,8 @@ async function listen(
     const notification = parseNotification(text)
     if (notification === undefined) return calls.receive(text)
 
-    const hash = (notification.result as { readonly hash?: unknown } | null | undefined)?.hash
-    onHead(typeof hash === 'string' ? hash : undefined)
+    const header = notification.result as AnnouncedHeader | null | undefined
+    onHead(typeof header?.hash === 'string' ? header : undefined)
   }
   connection.onMessage(onText, undefined, overflow)
 

@@ -8,6 +8,7 @@ import { type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
 import type { ClientChain } from '#ethereum/chain/block/client-chain.ts'
 import { createNotify } from '#base/lib/notify.ts'
 import { AnnouncedHeads } from '#master/announced-heads.ts'
+import type { AnnouncedHeader } from '#master/client/client.ts'
 import type { ClientHead } from '#master/client/fetch.ts'
 
 /** The node's newest blocks, its block time, and its safe and finalized blocks, as a poll found them. */
@@ -67,10 +68,10 @@ export class NodeHead {
     return this.#processed !== undefined && sameBlock(head, this.#processed)
   }
 
-  /** Records a head that the node has announced. Without a hash, the head may have changed unannounced. */
-  onAnnouncement(hash?: string): void {
-    if (hash === undefined) this.announced.interrupt()
-    else this.announced.add(hash)
+  /** Records a head that the node has announced. Without one, the head may have changed unannounced. */
+  onAnnouncement(header?: AnnouncedHeader): void {
+    if (header === undefined) this.announced.interrupt()
+    else this.announced.add(header)
     this.changed.notify()
   }
 
