@@ -42,7 +42,7 @@ const disconnectedVerdict = () => ({
 
 function render() {
   if (status === undefined) return
-  const { members, traffic, events } = status
+  const { traffic, events } = status
   const verdict = isDisconnected() ? disconnectedVerdict() : status.verdict
   document.title = `${TITLE_PREFIXES[verdict.level]}Drover: ${verdict.title}`
   setHtml('chain', chainText(status))

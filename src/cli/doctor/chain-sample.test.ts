@@ -94,10 +94,11 @@ test('sampleChain measures a chain in which only every fifth block has transacti
   assert.notEqual(found?.changes, undefined)
 })
 
-test('one odd block does not decide the sample', async () => {
+test('one odd block is not read, and does not decide the sample', async () => {
   const transfers = (number: number): number => (number === 60 ? 1_000 : 10)
   const { found } = await sample({ head: 64, blockTimeMs: 1_000, transfers })
   assertNear(found?.contents?.blocks, bytesOf(10), 0.05)
+  assert.equal(frames.has(1_000), false)
 })
 
 test('sampleChain stays within the blocks that a pruned node serves', async () => {

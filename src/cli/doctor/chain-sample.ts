@@ -168,8 +168,10 @@ async function drawBlocks<T>(
 ): Promise<Draw<T>[]> {
   if (headers.length === 0) return []
 
+  // Never draw a block that is far larger than all others, because it says little and costs the node much.
+  const weights = headers.map(weightOf)
   let total = 0
-  const ends = capOutlier(headers.map(weightOf)).map((weight) => (total += weight))
+  const ends = capOutlier(weights).map((capped, i) => (total += capped === weights[i] ? capped : 0))
   const drawn = spread(count).map((share) => headers[ends.findIndex((end) => end > share * total)] as Header)
 
   const endMs = clock.nowMs() + STEP_MS_MAX

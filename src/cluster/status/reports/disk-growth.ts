@@ -9,6 +9,7 @@ const SAMPLE_EVERY_MS = 60_000
 const PERIOD_MS_MIN = 300_000
 const DAY_MS = 86_400_000
 
+/** The recent sizes of one data directory. */
 export class DiskGrowth {
   /** The sizes of the last hour, oldest first. */
   #samples: readonly { readonly atMs: number; readonly bytes: number }[] = []
