@@ -29,7 +29,7 @@ export function createBoundedChecker({ world, network, cluster }: CheckerDeps): 
       for (const process of cluster.processes) {
         const timers = process.incarnation()?.timers() ?? 0
         if (timers > scale * TIMERS_MAX) fail(`${process.name} has ${timers} timers`)
-        const connections = network.connectionsOf(process.name).length
+        const connections = network.heldBy(process.name)
         if (connections > scale * CONNECTIONS_MAX) fail(`${process.name} has ${connections} connections`)
       }
       if (world.scheduler.pendingCount() > EVENTS_MAX)

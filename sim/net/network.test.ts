@@ -72,6 +72,17 @@ test('a closed, reset or killed connection fires onLost once at each surviving e
   }
 })
 
+test('a connection that one end has closed counts only for its paused peer', async () => {
+  const { network, near, run, processes } = await connectedPair(7)
+  assert.deepEqual([network.heldBy('a'), network.heldBy('b')], [1, 1])
+
+  processes[1]?.pause()
+  near.close()
+  run(100)
+
+  assert.deepEqual([network.heldBy('a'), network.heldBy('b')], [0, 1])
+})
+
 test('onLost fires asynchronously if the connection is already closed', async () => {
   const lost: ConnectionEnd<unknown> = {
     peer: 'a',

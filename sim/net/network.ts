@@ -61,6 +61,8 @@ export interface Network {
   connections(): number
   /** Describes the connections that either end still holds, or only those that can deliver messages. */
   connectionsOf(process: string, which?: 'working'): readonly string[]
+  /** Counts the connections whose end a process has not closed. A paused peer may still hold others. */
+  heldBy(process: string): number
 }
 
 interface Listening {
@@ -191,6 +193,7 @@ export function createNetwork(world: World): Network {
       [...links]
         .filter((link) => link.touches(process) && !(which === 'working' && dead.has(link)))
         .map((link) => link.describe()),
+    heldBy: (process) => [...links].filter((link) => link.isHeldBy(process)).length,
   }
 }
 
@@ -239,6 +242,10 @@ class Link {
   }
   touches(process: string): boolean {
     return this.#names.includes(process)
+  }
+  isHeldBy(process: string): boolean {
+    const [near, far] = this.#names
+    return (process === near && !this.#inbound.isEnded()) || (process === far && !this.#outbound.isEnded())
   }
   joins(a: string, b: string): boolean {
     return this.touches(a) && this.touches(b)
