@@ -53,7 +53,7 @@ export const bench: Bench = {
     for (const [name, measure] of parts) {
       const ofPart = within(plan, name.replace('/', '-'))
       const measured = await measure(ofPart)
-      log(`${name}: ${JSON.stringify(measured.figures ?? measured.rows)}`)
+      log(`${name}: ${JSON.stringify(measured)}`)
       results.push(measured)
       if (flags['keep'] === undefined) rmSync(ofPart.runDir, { recursive: true })
     }

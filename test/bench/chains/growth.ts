@@ -6,10 +6,12 @@ import { CHAIN_TABLES } from '#store/retained-blocks.ts'
 import type { BenchRow } from '#test/bench/bench.ts'
 import { metricOf } from '#test/bench/workload/deployment.ts'
 import { type Measured, measurePhase } from './costs.ts'
+import { checkForecast } from './forecast.ts'
 import type { Profile } from './profiles.ts'
 import { type Plan, Rig } from './rig.ts'
 
 export async function measureProfile(profile: Profile, plan: Plan): Promise<Measured> {
+  // A store merges its diff layers in runs of 16, once 16 newer ones lie above. The usual blocks get two merges.
   const script = {
     'warm-up': { blocks: 32, transactions: profile.usual },
     usual: { blocks: 32, transactions: profile.usual },
@@ -29,7 +31,8 @@ export async function measureProfile(profile: Profile, plan: Plan): Promise<Meas
     return { ...row, ...Object.fromEntries(growth) }
   }
   const usual = await measure('usual')
-  return { rows: [usual, await measure('full'), await measure('empty')] }
+  const { rows, violations = [] } = await checkForecast(rig.deployment, usual)
+  return { rows: [usual, ...rows, await measure('full'), await measure('empty')], violations }
 }
 
 async function usedBytes(rig: Rig<string>, { path }: Profile): Promise<Record<string, number>> {

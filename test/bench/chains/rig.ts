@@ -2,6 +2,7 @@
  * A cluster that follows one script on one profile. Two cores cannot produce such blocks in real time, so each block
  * is fed when all processes are idle: geth imports it, and then announces it to the cluster.
  */
+import assert from 'node:assert/strict'
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import type { WebSocket } from 'ws'
@@ -100,14 +101,26 @@ export class Rig<Name extends string> {
     const samples: Sample[] = []
     while (samples.length < this.#script[name].blocks) samples.push(await this.#followBlock(untilDone))
 
-    // A master subscribes to notifications when it first needs one, so it lacks that of the first block.
-    await this.deployment.checkFeed(this.deployment.blocks.slice(1))
+    await this.#checkSources(this.deployment.blocks.length - samples.length)
     return samples
   }
 
   /** Returns the bytes of all frames that the master has published. */
   frameBytes(): Promise<number> {
     return metricOf(this.members.master, 'drover_master_published_frame_bytes_total')
+  }
+
+  async #checkSources(firstIndex: number): Promise<void> {
+    const { deployment, standIn } = this.#parts
+    await deployment.checkFeed(deployment.blocks)
+    await deployment.checkMasters()
+
+    // A master subscribes to notifications when it first needs one, so it lacks that of the first block.
+    for (const { hash, number } of deployment.blocks.slice(Math.max(1, firstIndex)))
+      assert.ok(
+        !standIn.outcomesServed.has(hash),
+        `the master has not used the notification of block ${number}`,
+      )
   }
 
   async #followBlock(untilDone: (() => Promise<void>) | undefined): Promise<Sample> {

@@ -12,16 +12,19 @@ export const NODE_FLAGS = ['--http.api', 'eth,net,web3,debug,admin,txpool']
 const SUBSCRIPTION_ID = '0x1'
 
 export interface StandIn extends RpcServer {
+  /** geth's hashes of the blocks whose changes were requested, which would cost a real node an execution. */
+  readonly outcomesServed: ReadonlySet<unknown>
   /** Sends a block's chain notification to its subscribers. */
   notify(block: RecordedBlock): void
 }
 
 export async function startStandIn(
-  { node, nodeWebSocket, path }: Deployment,
+  { node, nodeWebSocket, path, blocks }: Deployment,
   timestamps: Timestamps,
 ): Promise<StandIn> {
   const subscribe = createSubscriptions(nodeWebSocket)
   const subscribers = new Set<Connection>()
+  const outcomesServed = new Set<unknown>()
   const rewriting = new WeakMap<Connection, Connection>()
   const withTimestamps = (connection: Connection): Connection => ({
     ...connection,
@@ -37,7 +40,15 @@ export async function startStandIn(
       return { result: SUBSCRIPTION_ID }
     }
 
-    const reply = await rpcCall(node.http, call.method, timestamps.toGeth(call.params))
+    const params = timestamps.toGeth(call.params)
+    const isOutcome = path === 'listed' && call.method === 'reth_getBlockExecutionOutcome'
+    const recorded = isOutcome && (blocks as RecordedBlock[]).find(({ hash }) => hash === params[0])
+    if (recorded) {
+      outcomesServed.add(recorded.hash)
+      return { result: recorded.notification.Commit.new.execution_outcome }
+    }
+
+    const reply = await rpcCall(node.http, call.method, params)
     return { ...reply, result: timestamps.fromGeth(reply.result) }
   })
 
@@ -45,5 +56,5 @@ export async function startStandIn(
     const params = { subscription: SUBSCRIPTION_ID, result: timestamps.fromGeth(notification) }
     for (const one of subscribers) one.send({ jsonrpc: '2.0', method: SUBSCRIPTIONS.chain.method, params })
   }
-  return { ...server, notify }
+  return { ...server, outcomesServed, notify }
 }

@@ -109,7 +109,7 @@ export class Deployment {
   }
 
   /** Returns the data directory of a member. */
-  dirOf({ id }: Member): string {
+  dirOf({ id }: Pick<Member, 'id'>): string {
     return join(this.#net.dir, id)
   }
 
@@ -133,7 +133,7 @@ export class Deployment {
       '--client',
       this.client,
       ...proving,
-      ...(hasRules ? [] : ['--chain', this.#writeConfigWithoutRules()]),
+      ...(hasRules ? [] : ['--chain', this.writeConfigWithoutRules()]),
       ...flags,
       '--port',
     ])
@@ -292,6 +292,13 @@ export class Deployment {
       execFileSync('head', ['-c', String(512 * statSync(file).blocks), file], { stdio: 'ignore' })
   }
 
+  /** Writes the config of a chain for which no release has rules, and returns its path. */
+  writeConfigWithoutRules(): string {
+    const path = join(this.#net.dir, 'chain.json')
+    writeFileSync(path, JSON.stringify({ chainId: DEVNET_CHAIN_ID, parlia: {} }))
+    return path
+  }
+
   /** Stops all processes, and writes the members' logs beside their data directories. */
   async stop(): Promise<void> {
     for (const { id, process } of this.#members.toReversed()) {
@@ -353,13 +360,6 @@ export class Deployment {
     this.#members.push(member)
     await process.start(WAIT_MS)
     return member
-  }
-
-  /** Writes the config of a chain for which no release has rules, and returns its path. */
-  #writeConfigWithoutRules(): string {
-    const path = join(this.#net.dir, 'chain.json')
-    writeFileSync(path, JSON.stringify({ chainId: DEVNET_CHAIN_ID, parlia: {} }))
-    return path
   }
 
   #memberFlags(id: string): string[] {
