@@ -1,5 +1,6 @@
 /** Measures a profile's empty, usual and full blocks, and what they add to each store and to the feed. */
 import { join } from 'node:path'
+import { localStorePath } from '#service/master/local-store-path.ts'
 import { STATE_TABLES } from '#store/initialise.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { CHAIN_TABLES } from '#store/retained-blocks.ts'
@@ -39,7 +40,9 @@ async function usedBytes(rig: Rig<string>, { path }: Profile): Promise<Record<st
   const { deployment, members } = rig
   return {
     replica: await storeBytes(deployment.dirOf(members.replica)),
-    ...(path === 'listed' && { master: await storeBytes(deployment.dirOf(members.master)) }),
+    ...(path === 'listed' && {
+      master: await storeBytes(localStorePath({ dataPath: deployment.dirOf(members.master) })),
+    }),
     feed: await metricOf(members.feed, 'drover_feed_host_log_size_bytes'),
   }
 }
