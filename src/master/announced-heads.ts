@@ -27,6 +27,7 @@ export interface Link {
 
 export class AnnouncedHeads {
   readonly #links = new LRUCache<string, Link>({ max: ANNOUNCED_MAX })
+  readonly #timestamps = new LRUCache<string, number>({ max: ANNOUNCED_MAX })
   /** The announced heads for which `consume` has not been called yet. */
   readonly #unconsumed = new LRUCache<string, true>({ max: ANNOUNCED_MAX })
   /** For each announced head, the head that was announced just before it. */
@@ -37,9 +38,10 @@ export class AnnouncedHeads {
   #run: { last?: BlockHash } = {}
 
   /** Records an announcement. */
-  add({ hash, parentHash, gasUsed }: AnnouncedHeader): void {
+  add({ hash, parentHash, gasUsed, timestamp }: AnnouncedHeader): void {
     if (typeof parentHash === 'string' && HASH.test(parentHash))
       this.#links.set(hash, { parentHash: parentHash as BlockHash, gasUsed: Number(gasUsed) || 0 })
+    if (typeof timestamp === 'string') this.#timestamps.set(hash, Number(timestamp))
 
     const { last } = this.#run
     if (last === undefined) this.#previous.delete(hash)
@@ -65,6 +67,11 @@ export class AnnouncedHeads {
   /** Returns the parent and the gas of a block, if the node has announced them. */
   linkOf(hash: BlockHash): Link | undefined {
     return this.#links.get(hash)
+  }
+
+  /** Returns the timestamp of a block, if the node has announced it. */
+  timestampOf(hash: BlockHash): number | undefined {
+    return this.#timestamps.get(hash)
   }
 
   /** Returns the head from which the node moved straight to `hash`, if that is known. */

@@ -38,6 +38,7 @@ export interface AnnouncedHeader {
   readonly hash: string
   readonly parentHash?: unknown
   readonly gasUsed?: unknown
+  readonly timestamp?: unknown
 }
 
 /** Called when the head may have changed, with the new head if the node has sent it. */

@@ -80,6 +80,8 @@ export interface TrackedStatus {
   readonly settings?: SettingsTracker | undefined
   readonly summary?: ClientSummary | undefined
   readonly clientChain?: Omit<ClientChain, 'callsMax'> | undefined
+  /** Returns the timestamp of one of the node's recent heads, if that is known. */
+  readonly timestampOf?: (block: BlockRef) => number | undefined
   readonly traceFormat?: TraceFormat | undefined
 }
 
@@ -174,6 +176,7 @@ export function createStatusTracker(parts: StatusParts): StatusTracker {
         settings: node?.settings,
         summary: profile && summarizeClient(profile, parts.proofSource, clientNumber),
         clientChain: clientChainOf(parts, view),
+        timestampOf: (block) => nodeHead.timestampOf(block),
         traceFormat: readBack.generation()?.body.settings.traceFormat ?? 'reth',
         applied: (readBack.last()?.position ?? restoredAt) + 1,
         decided: readBack.decided(),

@@ -64,6 +64,11 @@ export class NodeHead {
     return hash === this.#latest?.hash ? this.#latestAtMs : undefined
   }
 
+  /** Returns the timestamp of a head that the node has announced, or of the unpolled one. */
+  timestampOf({ hash }: BlockRef): number | undefined {
+    return hash === this.#unpolled?.hash ? this.#unpolled.timestamp : this.announced.timestampOf(hash)
+  }
+
   isProcessed(head: BlockRef): boolean {
     return this.#processed !== undefined && sameBlock(head, this.#processed)
   }

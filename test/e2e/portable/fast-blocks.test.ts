@@ -30,6 +30,16 @@ test('every block has its own profile, with reorgs too, and only the first of a 
   assert.equal(fullProbes(), BLOCKS / 5 + BLOCKS / 8)
 })
 
+test('a block with a new timestamp gets no short probe first, if the master knows that timestamp', async (t) => {
+  const { mine, node, fullProbes, shortProbes } = await start(t)
+  for (let i = 0; i < 5; i++) await mine()
+  assert.deepEqual([shortProbes(), fullProbes()], [4, 1])
+
+  node.announcesTimestamps = false
+  for (let i = 0; i < 5; i++) await mine()
+  assert.deepEqual([shortProbes(), fullProbes()], [4 + 5, 1 + 1])
+})
+
 test('no estimate is served from the first block of a second at which the node charges more', async (t) => {
   const { send, mine, chain, fullProbes } = await start(t)
   chain.change = ({ method }, outcome) => (method === 'eth_call' ? outcome : refusal('insufficient funds'))
@@ -96,7 +106,10 @@ async function start(t: TestContext) {
   while (head().number < 5) await mine()
   chain.received.length = 0
 
-  const all = JSON.stringify(blockProbe().programs[0].call)
+  const countOf = (program: { readonly call: unknown }): number => {
+    const json = JSON.stringify(program.call)
+    return chain.received.filter(({ master, call }) => master === 0 && JSON.stringify(call) === json).length
+  }
   return {
     ...members,
     own,
@@ -108,7 +121,7 @@ async function start(t: TestContext) {
       return notice(0)
     },
     /** Counts the probes with all snippets that the first master has sent. */
-    fullProbes: (): number =>
-      chain.received.filter(({ master, call }) => master === 0 && JSON.stringify(call) === all).length,
+    fullProbes: (): number => countOf(blockProbe().programs[0]),
+    shortProbes: (): number => countOf(blockProbe().short.programs[0]),
   }
 }

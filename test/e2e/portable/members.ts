@@ -77,6 +77,7 @@ export function startMembers(chain: Chain, clock: Clock) {
     mode: 'on' as PortableMode,
     isBusy: false,
     blockTimeMs: 2_000,
+    announcesTimestamps: true,
     connectionId: 1,
     /** The address of a master that does not respond. */
     silent: '',
@@ -122,6 +123,10 @@ export function startMembers(chain: Chain, clock: Clock) {
       get profile() {
         return node
       },
+      timestampOf: (block: Pick<Header, 'hash'>) =>
+        node.announcesTimestamps
+          ? chain.headers.find(({ hash }) => hash === block.hash)?.timestamp
+          : undefined,
       rules: {},
       setCondition(code: string, isActive: boolean, fields?: Fields) {
         if (isActive) conditions.set(`${index} ${code}`, fields)

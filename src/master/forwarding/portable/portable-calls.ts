@@ -112,7 +112,9 @@ export interface PortableDeps {
    * Returns the master's status. There, `clientChain` has the node's newest blocks, head first, and `profile`
    * is what the node supports, not the profile of a block.
    */
-  readonly status: () => Pick<TrackedStatus, 'clientChain' | 'rules' | 'profile' | 'setCondition'> | undefined
+  readonly status: () =>
+    | Pick<TrackedStatus, 'clientChain' | 'rules' | 'profile' | 'setCondition' | 'timestampOf'>
+    | undefined
   /** Changes when the node may have been replaced. */
   readonly connectionId: () => number | undefined
   readonly clock: Clock
@@ -539,6 +541,11 @@ export class PortableCalls {
     const head = this.#head
     const isFastChain = blockTimeMs > 0 && blockTimeMs < SHORT_PROBE_BLOCK_MS
     if (head === undefined || !isFastChain) return false
+
+    // Do not try the short probe in vain, because the full one would then take a second round trip.
+    const timestamp = this.#deps.status()?.timestampOf?.(block)
+    if (timestamp !== undefined && timestamp !== Number(head.environment.TIMESTAMP)) return false
+
     return this.#probes.peek(head.block.hash)?.node === node && mayShareRules(block, head)
   }
 
