@@ -56,8 +56,8 @@ const OTHERS = {
     publish-queue:QUEUED_BYTES_MAX segmented-log:PENDING_BYTES_MAX http:QUEUED_BYTES_MAX caller:OUTBOX_BYTES_MAX local:CACHED_BYTES_MAX
     filter-methods:ALWAYS_HELD_BYTES request-slots:LATE_BYTES_MAX inbox:WINDOW_BYTES socket-session:BUFFERED_BYTES_MAX`,
   caches: `sentTransactionsMax sentTransactionsPerCallerMax historyCacheBytesMax fetchedStateBytesMax
-    host:EMPTY shared-logs:BYTES_MAX shared-reads:SHARED_CHARACTERS_MAX filter-cache:CHARACTERS_MAX recent-transactions:CHARACTERS_MAX
-    diff-states:CACHE_BYTES_MAX code-cache:BYTES_MAX subscriptions:CACHE_CHARACTERS_MAX
+    host:EMPTY shared-logs:BYTES_MAX shared-reads:BYTES_MAX filter-cache:CHARACTERS_MAX recent-transactions:CHARACTERS_MAX
+    diff-states:CACHE_BYTES_MAX code-cache:BYTES_MAX subscriptions:CACHE_BYTES_MAX
     evm:CODE_CACHE_BYTES cachedTraceBlocksMax onDemandWindowBytes onDemandStateBytesMax members:POOLED_BYTES_MAX`,
   resources: `diskReserveBytes pruningReserveBytes mapBytesMax memoryReserveBytesMax snapshotHistoryBytesMax
     idle-release:GROWN_BYTES_MIN memory:AMPLE_BYTES disk-floor:LOW_FLOOR_BYTES

@@ -41,6 +41,11 @@ export const FIXED_BUDGET: MemoryBudget = {
   isExceeded: (bytes, floorBytes) => bytes > floorBytes,
 }
 
+/** Returns the size limit of a cache: `bytesMax`, or less if memory is scarce. */
+export function cacheBytesWithin(bytesMax: number, budget: MemoryBudget = FIXED_BUDGET): number {
+  return Math.ceil(Math.min(bytesMax, budget.retainedBytesMax / 2))
+}
+
 /** Returns how many threads or processes have a budget below the same limit. */
 type SharerCount = (source: MemoryUse['source']) => number
 

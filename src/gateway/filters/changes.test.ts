@@ -101,7 +101,7 @@ test('a backlog of a few large blocks is paged too', async () => {
 })
 
 /** Creates a gateway whose head has moved from block 151 to its sibling and on to 153. Each block has a log for 100 wallets. */
-function walletGateway({ isWholeBlockTooLarge = false } = {}) {
+function walletGateway({ isWholeBlockTooLarge = false, failures = 0 } = {}) {
   const served = [positionAt(FORK), positionAt(151), headAt(152, block(151, 1)), headAt(153, block(153, 1))]
   const heads = createServedHeads()
   for (const head of served) heads.served(head)
@@ -114,6 +114,8 @@ function walletGateway({ isWholeBlockTooLarge = false } = {}) {
     calls[topics === undefined ? 'whole' : 'filtered']++
     if (topics === undefined && isWholeBlockTooLarge)
       return errorText('1', { code: -32003, message: 'too large' })
+    if (topics === undefined && calls.whole <= failures)
+      return errorText('1', { code: -32005, message: 'busy' })
 
     const logs = numbers(0, 99).map((i) => ({
       address: 'token',
@@ -177,6 +179,13 @@ test('filters keep asking the replicas for a block that cannot be read whole', a
   const { calls, poll } = walletGateway({ isWholeBlockTooLarge: true })
   for (const wallet of numbers(0, 99)) await poll(wallet)
   assert.deepEqual(calls, { filtered: 500, whole: 4 })
+})
+
+test('a block is read again after a failure that may pass', async () => {
+  const { calls, poll } = walletGateway({ failures: 4 })
+  for (const wallet of numbers(0, 499)) await poll(wallet)
+  assert.equal(calls.whole, 8)
+  assert.ok(calls.filtered <= 10 * POLLS_BEFORE_SHARING, `${calls.filtered} calls`)
 })
 
 test('the shared logs of a block are dropped once no filter polls it', async () => {

@@ -5,6 +5,7 @@
 import type { BodyRequester } from '#ethereum/rpc/subscriptions/read-block.ts'
 import { fromUtf8, utf8 } from '#base/lib/bytes.ts'
 import { collectBody } from '#base/io/net/http.ts'
+import { markRemoved } from '#ethereum/rpc/subscriptions/machine/log-index.ts'
 import type { BlockChange } from '#ethereum/rpc/subscriptions/machine/served-move.ts'
 import { type ResponseItem, type RpcResponse, textOf } from '#ethereum/rpc/server/response.ts'
 import { rawFilter } from '#ethereum/rpc/decode/filter.ts'
@@ -89,9 +90,7 @@ async function listsIn(
     const lists = []
     for (const [i, item] of response.items.entries()) {
       const text = (await listIn(item)).slice(1, -1)
-      // A textual replacement is safe: all other values in a log are hex, so only the `removed` field can
-      // match.
-      lists.push(blocks[i]?.isRemoved ? text.replaceAll('"removed":false', '"removed":true') : text)
+      lists.push(blocks[i]?.isRemoved ? markRemoved(text) : text)
     }
     return lists
   } finally {

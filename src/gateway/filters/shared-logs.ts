@@ -2,14 +2,16 @@
  * The logs of the blocks that many filters poll. A few filters are cheapest if replicas apply their criteria. Once enough polls
  * have asked for a block, the gateway reads all its logs once, and further polls look their criteria up in its index.
  *
- * No poll waits for that read or depends on it. A block is read at most once, so a cache that is too small wastes little.
+ * No poll waits for that read or depends on it. A block that has been read is not read again, so a cache that is too small
+ * wastes little. Filters that lag by more than the cache holds cost a call to a replica for each block.
  */
 import { LRUCache } from 'lru-cache'
 import type { Clock } from '#base/io/clock.ts'
-import { FIXED_BUDGET, type MemoryBudget } from '#base/io/memory-budget.ts'
+import { cacheBytesWithin, type MemoryBudget } from '#base/io/memory-budget.ts'
+import { TimeSlices } from '#base/io/time-slices.ts'
 import type { Scope } from '#base/lib/scope.ts'
 import type { BlockHash, BlockRef } from '#ethereum/chain/block/block-ref.ts'
-import { RpcFailure } from '#ethereum/rpc/server/errors.ts'
+import { CODE, RpcFailure } from '#ethereum/rpc/server/errors.ts'
 import { BlockData } from '#ethereum/rpc/subscriptions/machine/block-data.ts'
 import type { LogIndex, Pattern } from '#ethereum/rpc/subscriptions/machine/log-index.ts'
 import { LOG_UNITS, SLICE_UNITS, type Work } from '#ethereum/rpc/subscriptions/machine/work.ts'
@@ -21,8 +23,6 @@ export const POLLS_BEFORE_SHARING = 32
 /** The most blocks whose polls are counted, and whose logs are kept. */
 const BLOCKS_MAX = 8_192
 const BYTES_MAX = 128 * 1024 * 1024
-/** The memory of a block's text and index, for each character of the text. */
-const BYTES_PER_CHARACTER = 3
 /** A block's logs are dropped once no poll has used them for this long. */
 const IDLE_MS = 60_000
 
@@ -36,21 +36,19 @@ interface Deps {
 export class SharedLogs {
   readonly #deps: Deps
   readonly #scope: Scope
-  /** The polls of each block so far. It is -Infinity once the block has been read. */
+  /** The polls of each block so far. It is -Infinity from the start of its read, unless that fails and may be retried. */
   readonly #polls = new LRUCache<BlockHash, number>({ max: BLOCKS_MAX })
   readonly #blocks: LRUCache<BlockHash, { readonly logs: LogIndex; usedMs: number }>
+  readonly #slices: TimeSlices
   #isReading = false
-  /** The work since the last pause. All polls share it, because one batch may have many. */
+  /** The work since the clock was last read. All polls share it, because one batch may have many. */
   #units = 0
 
   constructor(deps: Deps, scope: Scope) {
     this.#deps = deps
     this.#scope = scope
-    const { retainedBytesMax } = deps.budget ?? FIXED_BUDGET
-    this.#blocks = new LRUCache({
-      max: BLOCKS_MAX,
-      maxSize: Math.ceil(Math.min(BYTES_MAX, retainedBytesMax / 2)),
-    })
+    this.#slices = new TimeSlices(deps.clock)
+    this.#blocks = new LRUCache({ max: BLOCKS_MAX, maxSize: cacheBytesWithin(BYTES_MAX, deps.budget) })
   }
 
   /** Returns a block's logs if they are here. Otherwise it counts the poll, which must ask a replica. */
@@ -91,18 +89,20 @@ export class SharedLogs {
   async #read(block: BlockRef, signal: AbortSignal): Promise<void> {
     const { request, clock } = this.#deps
 
-    // Give up on a failure, such as a response that is too large. Polls then keep asking the replicas.
-    const lists = await readLogs([{ block, isRemoved: false }], {}, { request, signal }).catch(
-      (error: unknown) => {
-        if (!(error instanceof RpcFailure)) throw error
-        return undefined
-      },
-    )
-    if (lists === undefined) return
+    let lists: readonly string[] | undefined
+    try {
+      lists = await readLogs([{ block, isRemoved: false }], {}, { request, signal })
+    } catch (error) {
+      if (!(error instanceof RpcFailure)) throw error
+      if (error.error.code === CODE.tooLarge) return
+    }
+
+    // Any other failure may pass, so count the polls anew. They ask the replicas meanwhile.
+    if (lists === undefined) return void this.#polls.delete(block.hash)
 
     // Present the logs as one receipt, which is the form that subscriptions index.
     const data = new BlockData(`[{"logs":[${lists[0]}]}]`)
-    const size = BYTES_PER_CHARACTER * data.json.length
+    const size = data.heldBytes
     if (size > this.#blocks.maxSize) return
 
     const { logs } = await this.#run(data.indexed())
@@ -118,7 +118,7 @@ export class SharedLogs {
       this.#units += step.value
       if (this.#units < SLICE_UNITS) continue
       this.#units = 0
-      await this.#deps.clock.sleep(0)
+      if (this.#slices.isOver()) await this.#slices.pause()
     }
   }
 }

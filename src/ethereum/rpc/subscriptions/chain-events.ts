@@ -10,7 +10,7 @@
  * and the events that it has missed are then *replayed*. Only a few replays run at once, each with a
  * *permit*.
  */
-import type { MemoryBudget } from '#base/io/memory-budget.ts'
+import { cacheBytesWithin, type MemoryBudget } from '#base/io/memory-budget.ts'
 import { LRUCache } from 'lru-cache'
 import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { compareHeads, isNodeHead } from '#ethereum/chain/block/decided-head.ts'
@@ -31,6 +31,7 @@ import {
   servedPositionOf,
 } from '#ethereum/rpc/subscriptions/machine/served-move.ts'
 import {
+  CACHE_BYTES_MAX,
   createSubscriptions,
   type SubscriptionEffect,
   type SubscriptionFilter,
@@ -216,7 +217,7 @@ class EventSystem implements ChainEvents {
 
     this.#blocks = createBlockReader(deps, scope.signal)
     this.#liveBlocks = createBlockReader(deps, scope.signal, 'wait')
-    this.#missedBlocks = shareReads(blockDataFrom(this.#blocks), deps.clock)
+    this.#missedBlocks = shareReads(blockDataFrom(this.#blocks), deps.clock, deps.budget)
     this.#paths = createHeadPaths(this.#blocks)
 
     // Create the stream of state changes. Its requests must go to a member that stores the `state`.
@@ -244,7 +245,7 @@ class EventSystem implements ChainEvents {
     )
 
     this.#dispatch = createMachine(
-      createSubscriptions(),
+      createSubscriptions(cacheBytesWithin(CACHE_BYTES_MAX, budget)),
       { read: blockDataFrom(this.#liveBlocks), clock, scope },
       {
         notify: (effect) => this.#notify(effect),

@@ -7,6 +7,7 @@
 import { unreachable } from '#base/lib/assert.ts'
 import type { Scope } from '#base/lib/scope.ts'
 import type { Clock } from '#base/io/clock.ts'
+import { TimeSlices } from '#base/io/time-slices.ts'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { BlockData } from '#ethereum/rpc/subscriptions/machine/block-data.ts'
 import type { BlockPart } from '#ethereum/rpc/subscriptions/machine/event-queue.ts'
@@ -37,7 +38,7 @@ export function createMachine(
 ): (input: SubscriptionInput) => void {
   const inputs: SubscriptionInput[] = []
 
-  const perform = (effect: SubscriptionEffect): void => {
+  const perform = (effect: SubscriptionEffect, slices: TimeSlices): void => {
     switch (effect.kind) {
       case 'read': {
         const { block, part } = effect
@@ -49,6 +50,8 @@ export function createMachine(
         })
       }
       case 'pause':
+        // Use up the time slice first, because a pause takes a millisecond, which may be more than the work did.
+        if (!slices.isOver()) return dispatch({ kind: 'continued' })
         return scope.spawn('continue to match events', async (signal) => {
           await clock.sleep(0, signal)
           dispatch({ kind: 'continued' })
@@ -70,8 +73,9 @@ export function createMachine(
     inputs.push(input)
     if (inputs.length > 1) return
 
+    const slices = new TimeSlices(clock)
     for (let next: SubscriptionInput | undefined = input; next !== undefined; next = inputs[0]) {
-      for (const effect of step(state, next)) perform(effect)
+      for (const effect of step(state, next)) perform(effect, slices)
       inputs.shift()
     }
 

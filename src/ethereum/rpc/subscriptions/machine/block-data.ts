@@ -17,6 +17,8 @@ const CLOSE_OBJECT = '}'.charCodeAt(0)
 /** The number of open brackets and braces inside a receipt, and inside one of its logs. */
 const RECEIPT_DEPTH = 2
 const LOG_DEPTH = 4
+/** The measured memory of a text of receipts and of its index, for each character of the text. */
+const BYTES_PER_CHARACTER = 2.1
 
 export interface IndexedReceipts {
   /** The JSON text of each receipt. */
@@ -29,21 +31,39 @@ export interface IndexedReceipts {
 /** A block's header or receipts. */
 export class BlockData {
   readonly json: string
+  /** The memory that caches must count. It includes the index, which may be built at any time. */
+  readonly heldBytes: number
   #indexing: Work<IndexedReceipts> | undefined
   #indexed: IndexedReceipts | undefined
+  #failure: { readonly error: unknown } | undefined
 
   constructor(json: string) {
     this.json = json
+    this.heldBytes = Math.ceil(BYTES_PER_CHARACTER * json.length)
   }
 
-  /** Returns the index of the receipts. Callers that need it before it is complete share the remaining work. */
+  /**
+   * Returns the index of the receipts. Callers that need it before it is complete share the remaining work.
+   *
+   * @throws the same error to every caller if a log is malformed
+   */
   *indexed(): Work<IndexedReceipts> {
     while (this.#indexed === undefined) {
-      const step = (this.#indexing ??= indexReceipts(this.json)).next()
+      const step = this.#nextStep()
       if (step.done === true) this.#indexed = step.value
       else yield step.value
     }
     return this.#indexed
+  }
+
+  #nextStep(): IteratorResult<number, IndexedReceipts> {
+    if (this.#failure !== undefined) throw this.#failure.error
+    try {
+      return (this.#indexing ??= indexReceipts(this.json)).next()
+    } catch (error) {
+      this.#failure = { error }
+      throw error
+    }
   }
 }
 

@@ -1,13 +1,13 @@
 /**
  * An inverted index of one block's logs. A log has a *term* at each *position*: its address at 0, and its topics at 1 to 4. A
  * filter is looked up at the position where this block has the fewest logs with its terms, and only those logs are tested.
+ * A wildcard still requires its position, so the logs that have the filter's last position are candidates too.
  */
 import type { Work } from './work.ts'
 
 /** The logs that are tested between two yields. */
 const TESTS_PER_STEP = 1_024
-/** How geth, reth and replicas end a log. */
-const NOT_REMOVED = ',"removed":false}'
+const NOT_REMOVED = '"removed":false'
 
 /** Addresses and topics, in lower case. */
 export interface LogTerms {
@@ -37,13 +37,17 @@ export class LogIndex {
   readonly #terms: (readonly string[])[] = []
   /** For each position, the numbers of the logs with each term. */
   readonly #postings: Map<string, number[]>[] = []
+  /** For each position, the numbers of the logs that have it. */
+  readonly #having: number[][] = []
 
   /** Adds the next log, given as JSON text. */
   add(json: string): void {
     const log = JSON.parse(json) as Log
     const terms = termsOf(log)
     const number = this.#texts.length
-    this.#texts.push(json)
+    // Search from the end, where nodes put the field.
+    const isMarked = json.lastIndexOf(NOT_REMOVED) !== -1
+    this.#texts.push(isMarked ? json : JSON.stringify({ ...log, removed: false }))
     this.#logIndexes.push(Number(log.logIndex))
     this.#terms.push(terms)
 
@@ -52,6 +56,9 @@ export class LogIndex {
       const numbers = postings.get(term)
       if (numbers === undefined) postings.set(term, [number])
       else numbers.push(number)
+
+      const having = (this.#having[position] ??= [])
+      having.push(number)
     }
   }
 
@@ -66,8 +73,9 @@ export class LogIndex {
    * @param known logs that include all matches, if the caller has already looked up one position
    */
   *select(pattern: Pattern, known?: Postings): Work<number[]> {
-    let candidates = known
-    let count = known === undefined ? this.#texts.length : sizeOf(known)
+    const longEnough = this.#having[pattern.length - 1] ?? []
+    let candidates = known !== undefined && sizeOf(known) < longEnough.length ? known : [longEnough]
+    let count = sizeOf(candidates)
     let units = 1
 
     // Look for a position with fewer candidates, unless its lookups would cost more than testing the present ones. Go
@@ -85,7 +93,7 @@ export class LogIndex {
     }
 
     const matching: number[] = []
-    for (const numbers of candidates ?? [this.#texts.keys()])
+    for (const numbers of candidates)
       for (const number of numbers) {
         if (accepts(pattern, this.#terms[number] as readonly string[])) matching.push(number)
         if (++units < TESTS_PER_STEP) continue
@@ -94,7 +102,7 @@ export class LogIndex {
       }
 
     yield units * pattern.length
-    return candidates !== undefined && candidates.length > 1 ? matching.sort((a, b) => a - b) : matching
+    return candidates.length > 1 ? matching.sort((a, b) => a - b) : matching
   }
 
   #lookUp(position: number, terms: ReadonlySet<string>): Postings {
@@ -110,14 +118,21 @@ export class LogIndex {
   /** Returns a log's JSON text, with `removed` as given. */
   jsonOf(number: number, isRemoved: boolean): string {
     const json = this.#texts[number] as string
-    if (!isRemoved && json.endsWith(NOT_REMOVED)) return json
-    return JSON.stringify({ ...JSON.parse(json), removed: isRemoved })
+    return isRemoved ? markRemoved(json) : json
   }
 
   /** Returns the `logIndex` field of a log. */
   logIndexOf(number: number): number {
     return this.#logIndexes[number] as number
   }
+}
+
+/**
+ * Sets `removed` in the JSON text of one or more logs. A textual replacement is safe, because a string cannot contain an
+ * unescaped quote.
+ */
+export function markRemoved(json: string): string {
+  return json.replaceAll(NOT_REMOVED, '"removed":true')
 }
 
 /** Converts a filter's lists to sets. */

@@ -1,9 +1,12 @@
 /**
  * Matches the logs of a block against the filters of `logs` subscriptions, which are called *consumers* here.
  *
- * Consumers with equal criteria form a *group*. Each group is indexed by its terms at one position, its *anchor*, so a block
- * costs nothing for the groups whose anchor it lacks. The other groups are looked up in the block's own index (log-index.ts),
- * so a poor anchor costs a few lookups, and never a scan of the block.
+ * Consumers with equal addresses and topics form a *group*. Each group is indexed by its terms at one position, its *anchor*,
+ * so a block costs nothing for the groups whose anchor it lacks. Each other group is looked up in the block's own index
+ * (log-index.ts), and costs a test of every log that has its rarest term.
+ *
+ * That is most of the block if the group's terms are each common, even if no log has them all. Consumers share one queue, so
+ * thousands of such groups delay the logs of all callers.
  */
 import { textKey } from '#ethereum/chain/codec/map-key.ts'
 import type { BlockData } from './block-data.ts'
@@ -35,11 +38,10 @@ export interface LogCriteria extends LogTerms {
 interface Group {
   readonly key: string
   readonly pattern: Pattern
-  readonly fromBlock: number
-  readonly toBlock: number
   /** Undefined if the group has only wildcards. */
   readonly anchor: number | undefined
-  readonly ids: Set<string>
+  /** The bounds of each consumer, by its id. */
+  readonly consumers: Map<string, { readonly fromBlock: number; readonly toBlock: number }>
 }
 
 /** The groups that match exactly these logs of a block. */
@@ -57,18 +59,18 @@ export class LogMatcher implements Matcher<LogCriteria> {
   readonly #unanchored = new Set<Group>()
 
   add(id: string, criteria: LogCriteria): void {
-    const { addresses, topics, fromBlock, toBlock } = criteria
-    const key = textKey(JSON.stringify([addresses, topics, fromBlock, toBlock]))
+    const { addresses, topics, fromBlock = 0, toBlock = Number.POSITIVE_INFINITY } = criteria
+    const key = textKey(JSON.stringify([addresses, topics]))
     const group = this.#groups.getOrInsertComputed(key, () => this.#createGroup(key, criteria))
-    group.ids.add(id)
+    group.consumers.set(id, { fromBlock, toBlock })
     this.#groupOf.set(id, group)
   }
 
   delete(id: string): void {
     const group = this.#groupOf.get(id) as Group
     this.#groupOf.delete(id)
-    group.ids.delete(id)
-    if (group.ids.size > 0) return
+    group.consumers.delete(id)
+    if (group.consumers.size > 0) return
 
     const { key, anchor, pattern } = group
     this.#groups.delete(key)
@@ -82,7 +84,7 @@ export class LogMatcher implements Matcher<LogCriteria> {
     const anchored = terms.flatMap((term, position) => [...(this.#anchored[position]?.get(term) ?? [])])
     return [...this.#unanchored, ...anchored]
       .filter(({ pattern }) => accepts(pattern, terms))
-      .flatMap(({ ids }) => [...ids])
+      .flatMap(({ consumers }) => [...consumers.keys()])
   }
 
   *match({ block, isRemoved }: BlockEvent, data: BlockData, recipients: Recipients): Work {
@@ -103,7 +105,8 @@ export class LogMatcher implements Matcher<LogCriteria> {
         const results = some.map((number) => encoded.getOrInsertComputed(number, encode))
 
         // List the consumers anew for each delivery, because some may have been closed during a pause.
-        const ids = groups.flatMap((group) => [...group.ids])
+        const ids = groups.flatMap((group) => idsInBounds(group, block.number))
+        for (const { consumers } of groups) units += consumers.size
         units += recipients.deliver(ids, results)
         yield units
         units = 0
@@ -124,22 +127,21 @@ export class LogMatcher implements Matcher<LogCriteria> {
     const selections = new Map<string, Selection>()
     for (const some of candidates)
       for (const [group, known] of some) {
-        const isInBounds = group.fromBlock <= blockNumber && blockNumber <= group.toBlock
-        const numbers = isInBounds ? yield* logs.select(group.pattern, known) : []
+        const isWanted = idsInBounds(group, blockNumber).length > 0
+        const numbers = isWanted ? yield* logs.select(group.pattern, known) : []
         if (numbers.length > 0) {
           const key = textKey(rangesOf(numbers))
           selections.getOrInsertComputed(key, () => ({ numbers, groups: [] })).groups.push(group)
         }
-        yield 1 + numbers.length
+        yield group.consumers.size + numbers.length
       }
     return selections.values()
   }
 
-  #createGroup(key: string, criteria: LogCriteria): Group {
-    const { fromBlock = 0, toBlock = Number.POSITIVE_INFINITY } = criteria
+  #createGroup(key: string, criteria: LogTerms): Group {
     const pattern = patternOf(criteria)
     const anchor = this.#anchorOf(pattern)
-    const group = { key, pattern, fromBlock, toBlock, anchor, ids: new Set<string>() }
+    const group: Group = { key, pattern, anchor, consumers: new Map() }
 
     if (anchor === undefined) this.#unanchored.add(group)
     else this.#anchored[anchor]?.add(group, pattern[anchor] ?? [])
@@ -165,6 +167,14 @@ export class LogMatcher implements Matcher<LogCriteria> {
     }
     return anchor
   }
+}
+
+/** Lists the consumers of a group whose bounds include a block. */
+function idsInBounds({ consumers }: Group, blockNumber: number): string[] {
+  const ids: string[] = []
+  for (const [id, { fromBlock, toBlock }] of consumers)
+    if (fromBlock <= blockNumber && blockNumber <= toBlock) ids.push(id)
+  return ids
 }
 
 /** Formats ascending numbers as a map key, with a comma before each range, such as `,0-7,9`. */

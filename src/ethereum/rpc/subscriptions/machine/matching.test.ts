@@ -3,6 +3,9 @@ import { test } from 'node:test'
 import * as fc from 'fast-check'
 import '#test/support/wasm.ts'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
+import { openScope } from '#base/lib/scope.ts'
+import { createMachine } from '#ethereum/rpc/subscriptions/machine.ts'
 import { BlockData } from './block-data.ts'
 import { type BlockEvent, EventQueue, type Matcher } from './event-queue.ts'
 import { type LogCriteria, LogMatcher } from './logs.ts'
@@ -218,6 +221,25 @@ for (const [name, criteriaOf] of Object.entries(SHAPES))
     )
   })
 
+test('LogMatcher tests no log that has too few topics', () => {
+  const short = TRANSFERS.map(({ address, topics }) => ({ address, topics: topics.slice(0, 3) }))
+  const all = range(COUNT).map((i) => ({ addresses: [], topics: [['transfer', `e${i}`], [], [], []] }))
+  const { units } = costOf(new LogMatcher(), all, new BlockData(JSON.stringify(receiptsOf([short]))))
+  assert.ok(units <= 20 * COUNT, `${units} units`)
+})
+
+test('LogMatcher selects once for all consumers that differ only in their bounds', () => {
+  const logs = range(COUNT).map((i) => ({ address: `c${i % 2}`, topics: [`e${i % 2}`] }))
+  const all = range(COUNT).map((i) => ({ addresses: ['c0'], topics: [['e1']], toBlock: 1 + i }))
+  const { units } = costOf(new LogMatcher(), all, new BlockData(JSON.stringify(receiptsOf([logs]))))
+  assert.ok(units <= 10 * COUNT, `${units} units`)
+})
+
+test('BlockData throws the error of a malformed log to every caller', () => {
+  const data = new BlockData('[{"logs":[{"address":"a","topics":null}]}]')
+  for (let i = 0; i < 2; i++) assert.throws(() => data.indexed().take(10).toArray(), TypeError)
+})
+
 test('LogMatcher does no work for the wallets that a small block lacks', () => {
   const small = new BlockData(JSON.stringify(receiptsOf([TRANSFERS.slice(0, 1)])))
   for (const name of ['a sender', 'a token and a wallet', 'a contract and common topics']) {
@@ -281,4 +303,57 @@ test('step spreads a large block over time slices, and lets no later event or id
     },
   )
   assert.ok(!isWaiting(state))
+})
+
+const ALL_LOGS = { kind: 'logs', addresses: [], topics: [] } as const
+const FIRST_MOVE = {
+  kind: 'moved',
+  from: headAt(0),
+  to: headAt(1),
+  heads: [blockAt(1)],
+  change: { join: blockAt(0), removed: [], added: [blockAt(1)] },
+} as const
+
+test('step closes no consumer whose block is being matched if another read of it fails', () => {
+  const state = createSubscriptions()
+  const of = { block: blockAt(1).hash, part: 'receipts' } as const
+  step(state, { kind: 'opened', id: 'logs', filter: ALL_LOGS })
+  step(state, FIRST_MOVE)
+  assert.deepEqual(step(state, { kind: 'read', ...of, data: new BlockData(BLOCK.json) }), [{ kind: 'pause' }])
+  assert.deepEqual(step(state, { kind: 'unreadable', ...of }), [])
+})
+
+test('createMachine pauses only once the time of a slice has passed', async () => {
+  const pausesIf = async (stepMs: number): Promise<number> => {
+    await using scope = openScope('test')
+    let nowMs = 0
+    let pauses = 0
+    const clock = {
+      ...createVirtualClock(),
+      nowMs: () => (nowMs += stepMs),
+      sleep: async () => void pauses++,
+    }
+
+    let logs = 0
+    const done = Promise.withResolvers<void>()
+    const dispatch = createMachine(
+      createSubscriptions(),
+      { read: async () => new BlockData(BLOCK.json), clock, scope },
+      {
+        notify({ results }) {
+          logs += results.length
+          if (logs === COUNT) done.resolve()
+        },
+        lose: () => assert.fail(),
+      },
+    )
+    dispatch({ kind: 'opened', id: 'logs', filter: ALL_LOGS })
+    dispatch(FIRST_MOVE)
+    await done.promise
+    return pauses
+  }
+
+  const steps = await pausesIf(5)
+  assert.ok(steps >= 4)
+  assert.deepEqual([await pausesIf(0), await pausesIf(2.5)], [0, Math.floor(steps / 2)])
 })

@@ -21,7 +21,7 @@ import { type ServedMove, reportedBlocks } from './served-move.ts'
 import { SLICE_UNITS } from './work.ts'
 
 /** Size limit of the headers and receipts that are cached for later events about the same block. */
-const CACHE_CHARACTERS_MAX = 16 * 1024 * 1024
+export const CACHE_BYTES_MAX = 32 * 1024 * 1024
 /**
  * The most entries in that cache. Headers are so small that the size limit alone would keep them for days.
  */
@@ -51,7 +51,7 @@ export type SubscriptionInput =
 export type SubscriptionEffect =
   /** Requests block data. The driver must respond exactly once, with `read` or `unreadable`. */
   | { readonly kind: 'read'; readonly block: BlockRef; readonly part: BlockPart }
-  /** Work remains. The driver must let other tasks run, and then respond exactly once, with `continued`. */
+  /** Work remains. The driver may let other tasks run, and must then respond exactly once, with `continued`. */
   | { readonly kind: 'pause' }
   | ({ readonly kind: 'notify'; readonly event: BlockEvent } & Delivery)
   /** These consumers would miss an event and have already been closed. */
@@ -76,14 +76,14 @@ export interface Subscriptions {
   move: number
 }
 
-export function createSubscriptions(cacheCharactersMax = CACHE_CHARACTERS_MAX): Subscriptions {
+export function createSubscriptions(cacheBytesMax = CACHE_BYTES_MAX): Subscriptions {
   return {
     queues: {
       headers: new EventQueue(createHeaderMatcher(), 'header'),
       logs: new EventQueue(new LogMatcher(), 'receipts'),
       receipts: new EventQueue(new ReceiptMatcher(), 'receipts'),
     },
-    cache: new BlockPartCache(cacheCharactersMax),
+    cache: new BlockPartCache(cacheBytesMax),
     pendingReads: new Set(),
     paused: new Set(),
     move: 0,
@@ -118,7 +118,7 @@ export function step(state: Subscriptions, input: SubscriptionInput): Subscripti
     case 'unreadable':
       state.pendingReads.delete(keyOf(input.part, input.block))
       for (const queue of queues)
-        if (queue.part === input.part && queue.next()?.block.hash === input.block)
+        if (queue.part === input.part && queue.next()?.block.hash === input.block && !queue.isMatching())
           lose(queue.closeDue(), 'unreadable', effects)
       break
     case 'continued':
@@ -204,12 +204,12 @@ function createHeaderMatcher(): Matcher<unknown> {
  * again.
  */
 class BlockPartCache {
-  readonly #charactersMax: number
+  readonly #bytesMax: number
   readonly #entries = new Map<string, BlockData>()
-  #characters = 0
+  #bytes = 0
 
-  constructor(charactersMax: number) {
-    this.#charactersMax = charactersMax
+  constructor(bytesMax: number) {
+    this.#bytesMax = bytesMax
   }
 
   get(key: string): BlockData | undefined {
@@ -223,17 +223,17 @@ class BlockPartCache {
   set(key: string, data: BlockData): void {
     this.#drop(key)
     this.#entries.set(key, data)
-    this.#characters += data.json.length
+    this.#bytes += data.heldBytes
 
     for (const oldest of this.#entries.keys()) {
-      const fits = this.#characters <= this.#charactersMax && this.#entries.size <= CACHE_ENTRIES_MAX
+      const fits = this.#bytes <= this.#bytesMax && this.#entries.size <= CACHE_ENTRIES_MAX
       if (fits || oldest === key) break
       this.#drop(oldest)
     }
   }
 
   #drop(key: string): void {
-    this.#characters -= this.#entries.get(key)?.json.length ?? 0
+    this.#bytes -= this.#entries.get(key)?.heldBytes ?? 0
     this.#entries.delete(key)
   }
 }

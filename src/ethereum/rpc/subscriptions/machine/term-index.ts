@@ -1,4 +1,5 @@
 /** An index of subscribers by the *terms* that they wait for, such as addresses, topics or transaction hashes. */
+import { commonKeys } from '#base/lib/common-keys.ts'
 import type { Work } from './work.ts'
 
 /** Maps each term to the subscribers that have listed it. */
@@ -22,22 +23,18 @@ export class TermIndex<Subscriber> {
   }
 
   /**
-   * Returns the subscribers that have listed a term of a block, each with the block's values for its terms. It iterates over
-   * the smaller of the two maps. Subscribers that are added or deleted meanwhile may be missing or incomplete.
+   * Returns the subscribers that have listed a term of a block, each with the block's values for its terms. Subscribers
+   * that are added or deleted meanwhile may be missing or incomplete.
    */
   *join<Value>(block: ReadonlyMap<string, Value>): Work<Map<Subscriber, Value[]>> {
     const joined = new Map<Subscriber, Value[]>()
-    for (const term of (this.#byTerm.size < block.size ? this.#byTerm : block).keys()) {
-      const value = block.get(term)
-      const subscribers = this.#byTerm.get(term)
-      yield 2
-      if (value === undefined || subscribers === undefined) continue
+    yield 2 * Math.min(block.size, this.#byTerm.size)
 
-      for (const subscriber of subscribers) {
-        joined.getOrInsertComputed(subscriber, () => []).push(value)
+    for (const term of commonKeys(block, this.#byTerm))
+      for (const subscriber of this.#byTerm.get(term) ?? []) {
+        joined.getOrInsertComputed(subscriber, () => []).push(block.get(term) as Value)
         yield 2
       }
-    }
     return joined
   }
 }

@@ -6,7 +6,7 @@
 /** Work that returns a `T`. It can be paused at each yield, which reports the units since the previous one. */
 export type Work<T = void> = Generator<number, T, void>
 
-/** The units after which a time slice ends. They take a few milliseconds. */
+/** The units after which work returns to its driver, which pauses if its time is up. They take 0.2 to a few milliseconds. */
 export const SLICE_UNITS = 50_000
 /** The cost of parsing or encoding one log. */
 export const LOG_UNITS = 50

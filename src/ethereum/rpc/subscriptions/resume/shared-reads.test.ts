@@ -3,7 +3,8 @@ import { test } from 'node:test'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { BlockData } from '#ethereum/rpc/subscriptions/machine/block-data.ts'
 import { createVirtualClock } from '#base/io/testing/virtual-clock.ts'
-import { SHARED_CHARACTERS_MAX, shareReads } from './shared-reads.ts'
+import { FIXED_BUDGET } from '#base/io/memory-budget.ts'
+import { shareReads } from './shared-reads.ts'
 
 test('shareReads coalesces concurrent reads of a block, and reads it again later', async () => {
   const clock = createVirtualClock()
@@ -18,11 +19,11 @@ test('shareReads coalesces concurrent reads of a block, and reads it again later
   )
 })
 
-test('shareReads does not cache beyond its size limit', async () => {
+test('shareReads does not cache a block whose text and index exceed half the memory budget', async () => {
   const clock = createVirtualClock()
-  const large = new BlockData('x'.repeat(SHARED_CHARACTERS_MAX + 1))
+  const large = new BlockData('x'.repeat(300))
   let reads = 0
-  const blocks = shareReads(async () => (reads++, large), clock)
+  const blocks = shareReads(async () => (reads++, large), clock, { ...FIXED_BUDGET, retainedBytesMax: 1_000 })
   const read = () => blocks.read('0x01' as BlockHash, 'receipts')
   await read()
   await Promise.all([read(), clock.advance(1)])

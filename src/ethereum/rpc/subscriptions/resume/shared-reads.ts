@@ -6,10 +6,11 @@ import { LRUCache } from 'lru-cache'
 import type { BlockData } from '#ethereum/rpc/subscriptions/machine/block-data.ts'
 import type { ReadBlockData } from '#ethereum/rpc/subscriptions/machine.ts'
 import type { Clock } from '#base/io/clock.ts'
+import { cacheBytesWithin, type MemoryBudget } from '#base/io/memory-budget.ts'
 
 /** The cache is emptied once no subscriber has used it for this long. */
 const IDLE_MS = 2_000
-export const SHARED_CHARACTERS_MAX = 64 * 1024 * 1024
+const BYTES_MAX = 128 * 1024 * 1024
 
 export interface SharedReads {
   readonly read: ReadBlockData
@@ -18,11 +19,11 @@ export interface SharedReads {
 }
 
 /** Wraps a reader, so that its callers share each block. A failed read is not cached. */
-export function shareReads(read: ReadBlockData, clock: Clock): SharedReads {
+export function shareReads(read: ReadBlockData, clock: Clock, budget?: MemoryBudget): SharedReads {
   const running = new Map<string, Promise<BlockData | undefined>>()
   const cache = new LRUCache<string, BlockData>({
-    maxSize: SHARED_CHARACTERS_MAX,
-    sizeCalculation: ({ json }) => json.length,
+    maxSize: cacheBytesWithin(BYTES_MAX, budget),
+    sizeCalculation: ({ heldBytes }) => heldBytes,
   })
   let usedMs = 0
 

@@ -1,4 +1,5 @@
 /** Finds the wanted keys in events of state changes, at a cost that does not grow with the keys that are not wanted. */
+import { commonKeys } from '#base/lib/common-keys.ts'
 
 /** Maps each wanted key, in the form in which an event may have it, to its plain form. */
 export type Keys = ReadonlyMap<string, string>
@@ -7,7 +8,7 @@ type Slots = Readonly<Record<string, string>>
 
 /** Indexes each record and list of some events at its first use. They must not change afterwards. */
 export class EventIndex {
-  readonly #keys = new Map<object, readonly string[]>()
+  /** The keys of each record, and the elements of each list. */
   readonly #members = new Map<object, ReadonlySet<string>>()
   /** For a record of storage, the accounts in which each slot has changed. */
   readonly #accounts = new Map<object, ReadonlyMap<string, readonly string[]>>()
@@ -19,8 +20,8 @@ export class EventIndex {
   ): [key: string, value: T][] {
     if (record === undefined) return []
 
-    const all = this.#keys.getOrInsertComputed(record, Object.keys)
-    const keys = wanted === undefined ? all : common(all, (key) => key in record, wanted)
+    const all = this.#members.getOrInsertComputed(record, () => new Set(Object.keys(record)))
+    const keys = wanted === undefined ? [...all] : commonKeys(all, wanted)
     return keys.map((key) => [key, record[key] as T])
   }
 
@@ -43,16 +44,10 @@ export class EventIndex {
 
     // Sort them, so that the order does not depend on which collection is smaller.
     const members = this.#members.getOrInsertComputed(accounts, () => new Set(accounts))
-    return common(accounts, (account) => members.has(account), wanted)
+    return commonKeys(members, wanted)
       .map((account) => wanted.get(account) as string)
       .sort()
   }
-}
-
-/** Returns the keys that are both present and wanted. It iterates over the smaller collection. */
-function common(present: readonly string[], isPresent: (key: string) => boolean, wanted: Keys): string[] {
-  if (wanted.size < present.length) return [...wanted.keys()].filter(isPresent)
-  return present.filter((key) => wanted.has(key))
 }
 
 function accountsBySlot(storage: Readonly<Record<string, Slots>>): Map<string, string[]> {
