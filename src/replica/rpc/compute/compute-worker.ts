@@ -36,18 +36,13 @@ import {
 } from './compute-messages.ts'
 import { viewsForPage } from './streamed-pages.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
-import { createResultCache } from '#replica/rpc/view/result-cache.ts'
+import { COMPUTE_CACHE_BYTES, createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { openRenewingView } from '#replica/rpc/view/renewing-view.ts'
 import { SLICE_MS } from '#replica/rpc/limits.ts'
 import { assert } from '#base/lib/assert.ts'
 import { createRevisionReader, withInvalidation } from '#replica/rpc/view/revision.ts'
 import { currentSettings } from '#replica/rpc/view/current-settings.ts'
 
-/**
- * Size of a compute thread's LRU cache of per-block results. It is about three times the 5 MB that the fee
- * history of 1,024 blocks takes.
- */
-const RESULT_CACHE_BYTES = 16_000_000
 /** A scan over many blocks pauses after this time and queues again, so that other calls get the worker. */
 const SCAN_TURN_MS = 250
 /**
@@ -105,7 +100,7 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
   const methods = deps.methods ?? createMethods(options.clientVersion)
   const metrics = declareCallMetrics(deps.meter)
   const revisionOf = createRevisionReader(sharedStatus)
-  const cacheAt = withInvalidation(createResultCache(RESULT_CACHE_BYTES, deps.meter), revisionOf)
+  const cacheAt = withInvalidation(createResultCache(COMPUTE_CACHE_BYTES, deps.meter), revisionOf)
   const settings = currentSettings(options, sharedStatus.settings)
   const timeMaxMs = options.callTimeMaxMs
   const scanTurnMs = Math.min(SCAN_TURN_MS, timeMaxMs / 2)

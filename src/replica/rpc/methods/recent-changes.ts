@@ -5,16 +5,14 @@
 import { blocksLasting } from '#ethereum/chain/block/window.ts'
 import type { Steps } from '#base/lib/steps.ts'
 import { toHex } from '#base/lib/bytes.ts'
+import { commonKeys } from '#base/lib/common-keys.ts'
 import type { StateMatcher } from '#ethereum/rpc/subscriptions/state-changes/change.ts'
 import { ACCOUNT_KEY_BYTES } from '#store/rows/rows.ts'
-import { isSecondUse } from '#replica/rpc/view/result-cache.ts'
 import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
 import { type Changed, type ChangedKey, selectKeys } from './block-delta.ts'
 
 /** Blocks further below the head are read as history, and are not indexed. */
 const DEPTH_MAX = blocksLasting(60_000)
-/** A block with more keys is scanned for each caller, because its index would not fit into the cache. */
-const KEYS_MAX = 20_000
 /** The estimated memory of an indexed key. */
 const KEY_BYTES = 800
 /** Stands for the slot of a key that is an account. */
@@ -49,7 +47,7 @@ export function* selectChanges(
 
   const stored = storeView.changedBy(number)
   const examined = stored.keys.length
-  if (!mayShare || examined > KEYS_MAX || !isSecondUse(cache, key))
+  if (!mayShare || !cache.shouldIndex(key, indexBytesOf(stored)))
     return { ...(yield* selectKeys(stored, wanted, context)), examined }
 
   const index = yield* indexOf(yield* selectKeys(stored, undefined, context), context)
@@ -68,7 +66,15 @@ function* indexOf({ keys, cleared }: Changed, { isSliceOver, pace }: RpcContext)
     byAccount.getOrInsertComputed(account, () => new Map()).set(hash, i)
     bySlot.getOrInsertComputed(hash, () => []).push(i)
   }
-  return { keys, cleared, byAccount, bySlot, heldBytes: KEY_BYTES * (keys.length + cleared.length) }
+  return { keys, cleared, byAccount, bySlot, heldBytes: indexBytesOf({ keys, cleared }) }
+}
+
+/** Estimates the memory of the index of these changes. */
+export function indexBytesOf({
+  keys,
+  cleared,
+}: Record<'keys' | 'cleared', { readonly length: number }>): number {
+  return KEY_BYTES * (keys.length + cleared.length)
 }
 
 /** Returns what `selectKeys` would for a filter with addresses or slots. */
@@ -85,12 +91,7 @@ function lookUp({ keys, cleared, byAccount, bySlot }: KeyIndex, { addresses, slo
   }
 }
 
-/** Lists the values of the wanted keys, or of all keys. It iterates over the smaller collection. */
+/** Lists the values of the wanted keys, or of all keys. */
 function valuesOf<T>(map: ReadonlyMap<string, T>, wanted: ReadonlySetLike<string> | undefined): T[] {
-  const keys =
-    wanted === undefined ? map.keys() : Iterator.from((wanted.size < map.size ? wanted : map).keys())
-  return keys
-    .filter((key) => map.has(key) && wanted?.has(key) !== false)
-    .map((key) => map.get(key) as T)
-    .toArray()
+  return wanted === undefined ? [...map.values()] : commonKeys(map, wanted).map((key) => map.get(key) as T)
 }

@@ -11,10 +11,12 @@ import { assertStored } from '#base/lib/assert.ts'
 import { ADDRESS, termHash } from '#store/log-index/log-term.ts'
 import type { LogTerms } from '#store/log-index/log-search.ts'
 import type { StoredLog, StoreView } from '#store/store-view.ts'
-import { isSecondUse, type ResultCache } from '#replica/rpc/view/result-cache.ts'
+import type { ResultCache } from '#replica/rpc/view/result-cache.ts'
 import { partitionPoint } from '#base/lib/partition-point.ts'
 
 export const PART_LOGS = 4_096
+/** A log has an address and up to four topics. */
+const PART_BYTES_MAX = 5 * PART_LOGS * Float64Array.BYTES_PER_ELEMENT
 /** A candidate at most this far ahead is reached by reading on, which is cheaper than a seek. */
 const NEAR_LOGS = 8
 const ADDRESS_BYTES = 20
@@ -55,7 +57,7 @@ export function visitRecentLogs(
 
     const key = `log postings ${hash} ${first}`
     const part = cache.get(key, () =>
-      isSecondUse(cache, key) ? indexPart(storeView, number, first) : undefined,
+      cache.shouldIndex(key, PART_BYTES_MAX) ? indexPart(storeView, number, first) : undefined,
     )
 
     // Without an index, visit every log of the part.

@@ -2,7 +2,8 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { createMeterRegistry } from '#base/telemetry/metrics/meter-registry.ts'
 import { cacheMarkOf } from '#base/lib/cached-bytes.ts'
-import { createResultCache } from './result-cache.ts'
+import { indexBytesOf } from '#replica/rpc/methods/recent-changes.ts'
+import { COMPUTE_CACHE_BYTES, createResultCache } from './result-cache.ts'
 
 function cache(bytesMax: number) {
   const meter = createMeterRegistry()
@@ -69,4 +70,19 @@ test('ResultCache counts the compressed form of JSON against its limit, while it
   assert.equal(heldBytes(), 4_000)
   kept?.onGrowth(300)
   assert.equal(heldBytes(), 3_300)
+})
+
+test('ResultCache has an index built at every second miss if it fits, and counts no lookup for that', () => {
+  const { results, meter } = cache(4_000)
+  const fourMisses = (bytes: number): boolean[] => [1, 2, 3, 4].map(() => results.shouldIndex('a', bytes))
+  assert.deepEqual(fourMisses(700), [false, true, false, true])
+  assert.deepEqual(fourMisses(1_000), [false, false, false, false])
+  assert.doesNotMatch(meter.render(), /lookups_total\{.*\} [1-9]/)
+})
+
+test("a compute thread's cache holds the index of 2,000 transactions that change seven keys each", () => {
+  const { results, request } = cache(COMPUTE_CACHE_BYTES)
+  const heldBytes = indexBytesOf({ keys: { length: 7 * 2_000 }, cleared: [] })
+  results.set('index', { heldBytes })
+  assert.ok(!request('index'))
 })

@@ -35,13 +35,26 @@ export interface ResultCache {
    * slices.
    */
   set(key: string, value: Cacheable): void
+  /**
+   * Counts a miss of an index of up to `heldBytes`, and returns true if the caller should build it. That is at every second
+   * miss, because a single caller would not gain from it, and a build may be cancelled or evicted. It is never if the index
+   * would not fit.
+   */
+  shouldIndex(key: string, heldBytes: number): boolean
   clear(): void
 }
 
+/**
+ * The size of a compute thread's cache. Its largest entry must hold the index of the keys that a full block changes
+ * (methods/recent-changes.ts). The fee history of 1,024 blocks takes 5 MB.
+ */
+export const COMPUTE_CACHE_BYTES = 48_000_000
 /** Overhead of one entry. */
 const ENTRY_BYTES = 200
 /** An entry larger than 1/SHARE_MAX of the cache is not stored, because it would evict too much. */
 const SHARE_MAX = 4
+/** The most indexes whose first miss is remembered. */
+const MISSED_MAX = 1_024
 
 export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
   const lookups = meter.counter(
@@ -52,6 +65,7 @@ export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
   const held = meter.additiveGauge('drover_replica_cache_size_bytes', 'Result cache size.')
   // LRUCache needs a positive size. With `bytesMax` 0, nothing fits anyway.
   const entries = new LRUCache<string, Cacheable>({ maxSize: Math.max(1, Math.floor(bytesMax)) })
+  const missedOnce = new LRUCache<string, true>({ max: MISSED_MAX })
 
   const fits = (key: string, value: Cacheable): boolean => sizeOf(key, value) <= bytesMax / SHARE_MAX
   const store = (key: string, value: Cacheable, addedBytes: number): void => {
@@ -76,6 +90,13 @@ export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
   return {
     set(key, value) {
       if (fits(key, value)) insert(key, value)
+    },
+    shouldIndex(key, heldBytes) {
+      if (!fits(key, { heldBytes })) return false
+      if (missedOnce.delete(key)) return true
+
+      missedOnce.set(key, true)
+      return false
     },
     clear() {
       entries.clear()
@@ -103,15 +124,6 @@ export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
       return owned
     },
   }
-}
-
-/**
- * Counts a use of something that is not cached, and returns true at the second one. An index is built then, because a single
- * caller would not gain from it, and one that is too large for the cache must not be built for each caller.
- */
-export function isSecondUse(cache: ResultCache, key: string): boolean {
-  const uses = cache.get(`uses of ${key}`, () => ({ heldBytes: 0, count: 0 }))
-  return uses !== undefined && ++uses.count === 2
 }
 
 const HIT = { outcome: 'hit' } as const
