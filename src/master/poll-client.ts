@@ -21,6 +21,8 @@ import type { SafeReports } from './status/safe-reports.ts'
 const POLL_INTERVAL_MIN_MS = 100
 /** While the head stays the same, one poll in this many also reads the safe and finalized blocks. */
 const FINALITY_POLLS = 4
+/** The shortest interval between two such reads for new heads. On a faster chain, two calls for each block would be wasted. */
+const FINALITY_INTERVAL_MIN_MS = 400
 
 export interface PollParts {
   readonly options: Pick<FollowerOptions, 'heartbeatMs'>
@@ -41,6 +43,7 @@ export interface PollParts {
 interface PollStart {
   /** Counts the polls. */
   readonly index: number
+  readonly atMs: number
   /** The node's latest head as `followHeads`, the loop that proves each new head, has recorded it. */
   readonly latest: BlockRef | undefined
   readonly stage: Stage
@@ -61,7 +64,7 @@ export async function pollClient(parts: PollParts, signal: AbortSignal): Promise
 
   for (let index = 0; !signal.aborted; index++) {
     try {
-      const start = { index, latest: nodeHead.latest, stage: parts.stage() }
+      const start = { index, atMs: clock.nowMs(), latest: nodeHead.latest, stage: parts.stage() }
       const readsFinality = isFinalityDue(start, lastFinalityPoll)
       const tags = readsFinality ? ['safe', 'finalized'] : []
       const connection = client.connection?.().id
@@ -105,12 +108,12 @@ export async function pollClient(parts: PollParts, signal: AbortSignal): Promise
 
 /**
  * Returns whether a poll should also read the safe and finalized blocks. A consensus client usually moves them together
- * with the head, so they are read after each new head, and otherwise only every few polls. They are also read as soon
+ * with the head, so they are read after a new head, and otherwise only every few polls. They are also read as soon
  * as the master has begun to follow the node, or to only forward calls.
  */
 function isFinalityDue(poll: PollStart, last: PollStart | undefined): boolean {
-  if (last === undefined || poll.latest !== last.latest) return true
-  if (poll.index >= last.index + FINALITY_POLLS) return true
+  if (last === undefined || poll.index >= last.index + FINALITY_POLLS) return true
+  if (poll.latest !== last.latest && poll.atMs >= last.atMs + FINALITY_INTERVAL_MIN_MS) return true
 
   const { kind } = poll.stage
   return kind !== last.stage.kind && (kind === 'following' || kind === 'forwardingOnly')
