@@ -59,6 +59,12 @@ const CASES: Readonly<Record<string, readonly [Call, object, object, object]>> =
     { error: 'out of gas: out of gas' },
     { error: 'write protection' },
   ],
+  'absent-accounts': [
+    traced('prestateTracer'),
+    { post: {} },
+    { post: { '0xa': { codeHash: `0x${'00'.repeat(32)}` } } },
+    { post: { '0xa': { codeHash: `0x${'00'.repeat(32)}`, nonce: 1 } } },
+  ],
   'fee-vaults': [
     traced('prestateTracer'),
     { [`0x42${'1a'.padStart(38, '0')}`]: {}, [`0x42${'1b'.padStart(38, '0')}`]: {}, '0xa': {} },

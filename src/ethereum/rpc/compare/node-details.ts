@@ -27,6 +27,7 @@ const SURCHARGE_VAULTS = [
   '0x420000000000000000000000000000000000001a',
   '0x420000000000000000000000000000000000001b',
 ]
+const ABSENT_ACCOUNT = `{"codeHash":"0x${'00'.repeat(32)}"}`
 const ADDRESS = /^0x[\da-f]{40}$/
 
 export const NODE_DETAILS: Readonly<Record<string, Detail>> = {
@@ -84,6 +85,15 @@ export const NODE_DETAILS: Readonly<Record<string, Detail>> = {
         frame['error'] === 'out of gas: out of gas' ? { ...frame, error: 'out of gas' } : frame,
       ),
   },
+  /** In the `post` of a prestate diff, geth gives an account that does not exist a code hash of zero. bor omits it. */
+  'absent-accounts': {
+    applies: (call, theirs, ours) =>
+      nameOf(call).endsWith(':prestateTracer') && listsAbsentAccount(ours) && !listsAbsentAccount(theirs),
+    without: (result) =>
+      mapObjects(result, (fields) =>
+        Object.fromEntries(Object.entries(fields).filter(([, value]) => !isAbsentAccount(value))),
+      ),
+  },
   /** On the OP Stack, reth lists the vaults of the L1 fee and the operator fee in the prestate of a call, which pays neither. */
   'fee-vaults': {
     applies: (call, theirs) =>
@@ -113,6 +123,14 @@ function includesPassedGas(result: unknown): boolean {
     return step
   })
   return isFound
+}
+
+function listsAbsentAccount(result: unknown): boolean {
+  return JSON.stringify(result).includes(ABSENT_ACCOUNT)
+}
+
+function isAbsentAccount(value: unknown): boolean {
+  return isPlainObject(value) && 'codeHash' in value && JSON.stringify(value) === ABSENT_ACCOUNT
 }
 
 function isCreation({ op }: Fields): boolean {
