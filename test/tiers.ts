@@ -51,6 +51,7 @@ export const PARTLY_SKIPPED_FILES: readonly string[] = [
 /** The files that CI leaves to `npm run test:nightly`. */
 export const LONG_FILES: readonly string[] = [
   // These run only with --full, or need downloads or peers that CI does without.
+  'test/e2e/chains/bor-node.e2e.test.ts',
   'test/e2e/chains/bsc.e2e.test.ts',
   'test/e2e/chains/coreth-doctor.e2e.test.ts',
   'test/e2e/chains/geth-upgrade.e2e.test.ts',

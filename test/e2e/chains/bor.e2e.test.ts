@@ -43,8 +43,6 @@ test('a cluster attached to a simulated bor serves fee logs and state syncs, and
     client: bor.url,
     genesisFile,
     replicas: 1,
-    // The forks after Chicago have never run against a real bor.
-    masterOptions: () => ['--trust-rules-at', '3'],
     replicaOptions: ['--verify', 'strict', '--block-history', 'all'],
   })
   t.after(cluster.stop)

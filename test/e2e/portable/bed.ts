@@ -27,6 +27,7 @@ const HOLDERS = 200
 const CALLS_PER_KIND = 10
 /** What a wallet adds to a transaction. The nonce is not the sender's. */
 const PAID = { from: USER.address, value: '0x3', nonce: '0x9', maxFeePerGas: '0x5d21dba000', maxPriorityFeePerGas: '0x1' } as const // biome-ignore format: fields
+const SPECIAL_CALLS = SPECIAL.flatMap((to) => SELECTORS.map((data) => ({ to, data })))
 
 /** The first parameter of `eth_call`. */
 export type Call = Readonly<
@@ -107,17 +108,23 @@ export function applicationCalls(world: World): Record<string, Call[]> {
 
 /** Returns the calls that aim at differences between chains, by kind. */
 export function adversarialCalls(world: World): Record<string, Call[]> {
-  const direct = SPECIAL.flatMap((to) => SELECTORS.map((data) => ({ to, data })))
   const aggregate = 'aggregate3((address,bool,bytes)[])'
+  return {
+    specialCallees: SPECIAL_CALLS.map(({ to, data }) =>
+      encode(world.contracts.multicall, aggregate, [[to, true, data]]),
+    ),
+    specialSenders: SPECIAL.map((from) => ({ from, ...balanceOf(0, from) })),
+    ...programCalls(),
+  }
+}
+
+/** Returns those of the adversarial calls that need only the accounts of `programAlloc`, and ether for `USER`. */
+export function programCalls(): Record<string, Call[]> {
   // Fees of zero may change what a program reads from its context.
   const withFees = (fees: Call): Call[] =>
     PROGRAMS.filter(({ source }) => /FEE|GASPRICE/.test(source)).map(({ to }) => ({ to, ...fees }))
   return {
-    specialCallees: direct.map(({ to, data }) =>
-      encode(world.contracts.multicall, aggregate, [[to, true, data]]),
-    ),
-    specialRecipients: direct,
-    specialSenders: SPECIAL.map((from) => ({ from, ...balanceOf(0, from) })),
+    specialRecipients: SPECIAL_CALLS,
     programs: PROGRAMS.map(({ to }) => ({ to })),
     programsWithValue: PROGRAMS.slice(0, 200).map(({ to }) => ({ ...PAID, to, gas: toHex(500_000) })),
     transfers: [...SPECIAL, holder(0), addressOf('nobody')].map((to) => ({

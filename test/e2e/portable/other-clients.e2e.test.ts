@@ -7,8 +7,10 @@ import test, { type TestContext } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { balanceOf, transfer } from '#test/bench/workload/calls.ts'
 import { holder, type World } from '#test/bench/workload/world.ts'
+import { BOR_TIP, startBor } from '#test/e2e/chains/bor-devnet.ts'
 import { startBsc } from '#test/e2e/chains/bsc-devnet.ts'
 import { OpDevnet } from '#test/e2e/chains/op-devnet.ts'
+import { BaseDevnet } from '#test/e2e/execution-clients/base-devnet.ts'
 import { type Hex, toHex } from '#test/e2e/geth/devnet.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { shippedEntry } from '#test/support/known-chain.ts'
@@ -57,6 +59,34 @@ test('calls equal those of op-geth with its rules hidden, and the mix stays off 
   await checkCalls(t, endpoints, { world, mine: (transaction) => net.produce({ txs: [transaction] }) })
 })
 
+test("calls equal those of Base's node, and the mix stays off the node", {
+  ...needs('geth', 'base-binary'),
+  timeout,
+}, async (t) => {
+  const { alloc, world } = await openBed()
+  await using stack = new AsyncDisposableStack()
+  const net = await BaseDevnet.start(stack, alloc)
+  const { ipc, http, settings } = net.node
+  const entry = shippedEntry('Base')
+  const endpoints = await attach(
+    { client: `ipc:${ipc}`, http, genesisFile: settings.genesisFile, rules: 'unknown', entry },
+    stack,
+  )
+  await checkCalls(t, endpoints, { world, mine: (transaction) => net.produce([transaction]) })
+})
+
+test('calls equal those of bor with its rules hidden, and the mix stays off the node', {
+  ...needs('geth', 'bor-binary'),
+  timeout,
+}, async (t) => {
+  const { alloc, world } = await openBed()
+  await using stack = new AsyncDisposableStack()
+  const { ipc, http, genesisFile, mine } = stack.use(await startBor(alloc))
+  const entry = shippedEntry('Polygon PoS')
+  const endpoints = await attach({ client: `ipc:${ipc}`, http, genesisFile, rules: 'hidden', entry }, stack)
+  await checkCalls(t, endpoints, { world, mine: (transaction) => mine([transaction]) })
+})
+
 async function checkCalls(
   t: TestContext,
   endpoints: Endpoints,
@@ -68,7 +98,7 @@ async function checkCalls(
   /** Changes the result of `changing` in a new block, and waits until the gateway serves it. */
   const advance = async (): Promise<number> => {
     const nonce = Number(await result(endpoints.node, 'eth_getTransactionCount', [USER.address, 'latest']))
-    await mine(await USER.sign({ ...transfer(0, holder(0), 1n), nonce }))
+    await mine(await USER.sign({ ...transfer(0, holder(0), 1n), nonce, tip: BOR_TIP }))
     return untilServed(endpoints)
   }
 

@@ -19,6 +19,12 @@ const AVALANCHE_GENESIS_CONTRACT = '0x0100000000000000000000000000000000000000'
 /** BNB Smart Chain refuses this ordinary address as a sender and as a recipient. */
 export const REFUSED_ADDRESS: Hex = '0x489a8756c18c0b8b24ec2a2b9ff3d4d447f79bec'
 
+/** A B20 token of Base and a CAS20 token of BNB Smart Chain. Those nodes run native code for their marker, 0xEF. */
+const NATIVE_TOKENS: readonly Hex[] = [
+  '0xb20000000000000000000091c3a75e0b64d2f817',
+  '0xca5200000000000000000091c3a75e0b64d2f817',
+]
+
 /** Addresses that are special on some chain. */
 export const SPECIAL: readonly Hex[] = [
   ...lowAddresses(0, 1), // the placeholders of token lists
@@ -36,6 +42,14 @@ export const SPECIAL: readonly Hex[] = [
   '0x0100000000000000000000000000000000000001',
   '0x0200000000000000000000000000000000000005',
   '0x20c0000000000000000000000000000000000000', // a native token
+  ...NATIVE_TOKENS,
+  '0xb20000000000000000000091c3a75e0b64d2f818', // two such addresses without a token
+  '0xca5200000000000000000091c3a75e0b64d2f818',
+  '0xb20f000000000000000000000000000000000000', // their factories and registries
+  '0xca5f000000000000000000000000000000000000',
+  '0x8453000000000000000000000000000000000002',
+  '0x7020000000000000000000000000000000000002',
+  '0x813000000000000000000000000000000000aa01', // Base's nonce manager
   REFUSED_ADDRESS,
 ]
 
@@ -73,6 +87,7 @@ export function programAlloc(): Alloc {
     ...Object.fromEntries(
       SPECIAL.map((to) => [delegating(to), { balance: '0x0', nonce: '0x1', code: `0xef0100${to.slice(2)}` }]),
     ),
+    ...Object.fromEntries(NATIVE_TOKENS.map((to) => [to, { balance: '0x0', code: '0xef' }])),
     [AVALANCHE_GENESIS_CONTRACT]: { balance: '0x0', code: assemble('42 0 MSTORE 32 0 RETURN') },
   }
 }

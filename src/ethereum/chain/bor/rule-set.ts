@@ -1,7 +1,6 @@
 /**
- * The rule set of Polygon PoS, whose node is bor, up to the Salvador fork. The rules up to Dandeli have been
- * tested against a real bor node. Those of the later forks were written from bor's source and Polygon's
- * improvement proposals (PIPs).
+ * The rule set of Polygon PoS, whose node is bor, up to the Salvador fork. It follows bor's source and
+ * Polygon's improvement proposals (PIPs), and test/conformance/bor.test.ts compares it with a real node.
  *
  * A *sprint* is a run of consecutive blocks by one producer, and a *span* is a longer range with one set of
  * producers. A *state sync* delivers an event from the bridge on Ethereum, through the *state receiver*

@@ -24,7 +24,6 @@ export const borFamily: ChainFamily = {
     ...SHARED_FORKS.map((fork) => `${fork}Block`),
     ...BOR_FORKS.map((fork) => `bor.${fork}Block`),
   ],
-  untestedKeys: BOR_FORKS.slice(BOR_FORKS.indexOf('valencia')).map((fork) => `bor.${fork}Block`),
   // Replicas do not need `blockAlloc`, which replaces the code of contracts at given blocks. It takes effect
   // after a block's transactions, so no call or trace depends on it.
   parameterKeys: ['sprint', 'burntContract', 'coinbase', 'stateReceiverContract'],

@@ -229,9 +229,9 @@ test('BPO3 may follow or precede Amsterdam, but not precede BPO2', () => {
   assert.match(rejection({ ...base, bpo3Time: 1 }, checkForkOrder), /bpo3Time is at 1, but config.bpo2Time/)
 })
 
-test("every fork of Polygon's mainnet is known, and those after Chicago are untested", () => {
+test("every fork of Polygon's mainnet up to Salvador is known and trusted, and Hampi is not", () => {
   const later = { lisovo: 83_756_500, lisovoPro: 83_756_500, giugliano: 85_268_500, chicago: 87_218_600 }
-  const newest = { valencia: 89_531_000, austin: 91_949_700, uburu: 96_787_900, salvador: 98_350_200 }
+  const newest = { valencia: 89_531_000, austin: 91_949_700, uburu: 96_787_900, salvador: 99_034_200 }
   const forks = Object.entries({ ...later, ...newest }).map(([name, at]) => [`${name}Block`, at] as const)
   const { unknownForks, untestedForks } = parseChainConfig(
     borConfig(137, {
@@ -247,9 +247,9 @@ test("every fork of Polygon's mainnet is known, and those after Chicago are unte
       },
     }),
   )
-  assert.deepEqual(unknownForks, [])
-  assert.deepEqual(
-    untestedForks?.map(({ key, at }) => [key, at]),
-    Object.entries(newest).map(([name, at]) => [`bor.${name}Block`, at]),
-  )
+  assert.deepEqual([unknownForks, untestedForks], [[], undefined])
+
+  const { rulesAt } = parseChainConfig(borConfig(137, { hampiBlock: 9 }))
+  assert.equal(rulesAt(8, 0).fork, 'osaka')
+  assert.throws(() => rulesAt(9, 0), { code: 'chain/unknown-fork' })
 })

@@ -28,11 +28,12 @@ export interface KnownChain {
 const byBlock = (names: string): string[] => names.split(' ').map((name) => `${name}Block`)
 const byTime = (names: string): string[] => names.split(' ').map((name) => `${name}Time`)
 
-const UP_TO_PRAGUE = [
+const UP_TO_LONDON = [
   ...byBlock('homestead eip150 eip155 eip158 byzantium constantinople petersburg istanbul muirGlacier'),
   ...byBlock('berlin london'),
-  ...byTime('shanghai cancun prague'),
 ]
+
+const UP_TO_PRAGUE = [...UP_TO_LONDON, ...byTime('shanghai cancun prague')]
 
 const UP_TO_ISTHMUS = [
   ...UP_TO_PRAGUE,
@@ -81,6 +82,22 @@ const BASE_RETH: typeof BSC = {
   hasAllForksInConfig: true,
 }
 
+/** Read and run with bor 2.13.2. Polygon has a rule set, so this applies only while that is not trusted. */
+const BOR: typeof BSC = {
+  client: 'bor',
+  forks: ['bor.salvadorBlock'],
+  otherForks: [
+    ...UP_TO_LONDON,
+    ...byBlock('shanghai cancun prague'),
+    ...[
+      ...byBlock('jaipur delhi indore ahmedabad bhilai rio madhugiri madhugiriPro dandeli lisovo lisovoPro'),
+      ...byBlock('giugliano chicago valencia austin uburu'),
+    ].map((key) => `bor.${key}`),
+  ],
+  refusedAccounts: [],
+  hasAllForksInConfig: true,
+}
+
 export const KNOWN_CHAINS: readonly KnownChain[] = [
   {
     name: 'Base',
@@ -117,5 +134,17 @@ export const KNOWN_CHAINS: readonly KnownChain[] = [
     chainId: '11155420',
     genesisHash: '0x102de6ffb001480cc9b8b548fd05c34cd4f46ae4aa91759393db90ea0409887d',
     ...OP_GETH,
+  },
+  {
+    name: 'Polygon PoS',
+    chainId: '137',
+    genesisHash: '0xa9c28ce2141b56c474f1dc504bee9b01eb1bd7d1a507580d5519d4437a97de1b',
+    ...BOR,
+  },
+  {
+    name: 'Polygon Amoy',
+    chainId: '80002',
+    genesisHash: '0x7202b2b53c5a0836e773e319d18922cc756dd67432f9a1f65352b61f4406c697',
+    ...BOR,
   },
 ]
