@@ -1,5 +1,5 @@
 /**
- * Filters the logs of *flashblocks*, the partial blocks that a chain such as Base publishes before a block is
+ * Filters the logs of *flashblocks*, the partial blocks that some OP Stack chains publish before a block is
  * complete. All `pendingLogs` subscribers can thus share one unfiltered subscription at the node.
  *
  * Filters mean what they mean to Base's node, which differs from geth's `logs`: a wildcard also matches a topic that a
