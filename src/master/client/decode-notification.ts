@@ -3,6 +3,7 @@ import { jsonFixed, jsonHash, jsonNumber, jsonObject } from '#ethereum/chain/cod
 import type { Header } from '#ethereum/chain/header/header.ts'
 import { packClaims, unpackClaims } from '#ethereum/chain/proof/packed-claims.ts'
 import { parsePieces } from '#ethereum/rpc/client/large-responses.ts'
+import { checkDepth } from '#ethereum/rpc/client/unparsed-response.ts'
 import { decodeOutcome, type OutcomeAccount } from './fetch-outcome.ts'
 import { splitOutcome } from './split-outcome.ts'
 
@@ -24,7 +25,7 @@ export interface NotifiedBlock {
 export const NOTIFICATION_TASKS = {
   /** Parses a whole message, and decodes its notification. @throws Fault net/protocol, chain/malformed */
   parseNotification(pieces: readonly Uint8Array[]): NotifiedBlock[] {
-    const { params } = jsonObject(parsePieces(pieces), 'a message')
+    const { params } = jsonObject(checkDepth(parsePieces(pieces)), 'a message')
     return decodeNotification(jsonObject(params, 'params')['result'])
   },
 }

@@ -131,8 +131,8 @@ export interface BlockProverDeps {
 export interface FetchedBlock {
   readonly header: Header
   readonly inputs: Map<Prover, Promise<ProverInput | Failure>>
-  /** The size of its witness, if that has been fetched. */
-  readonly bytes?: number
+  /** The size of its witness, and of its contents once they have arrived. */
+  bytes?: number
   readonly prefetchedContents?: Promise<Contents | Failure>
   /** Set if the rules could not be refreshed, so that the block must not be executed. */
   readonly staleRules: Failure | undefined
@@ -255,7 +255,12 @@ export class BlockProver {
     // block even without trusted rules.
     const isExecutionLikely = isExecutionDue && last?.withoutRules && isExecution(last)
     if (!isExecutionLikely) void markHandled(this.#fetchChanges(block, prefetchedContents))
-    return { ...block, prefetchedContents }
+
+    const fetched = { ...block, prefetchedContents }
+    void markHandled(
+      prefetchedContents.then((contents) => (fetched.bytes += 'kind' in contents ? 0 : contents.bytes)),
+    )
+    return fetched
   }
 
   /**

@@ -14,7 +14,7 @@
 import { withdrawalFromJson } from '#ethereum/chain/block/block-json.ts'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import { type ClientJson, joinClientJson } from '#ethereum/chain/block/client-json.ts'
-import { compareField, type Difference } from '#ethereum/chain/block/difference.ts'
+import { compareField } from '#ethereum/chain/block/difference.ts'
 import { envelopeType } from '#ethereum/chain/block/envelope.ts'
 import type { FlatBlock, FlatBody } from '#ethereum/chain/block/flat-block.ts'
 import { withdrawalsRoot } from '#ethereum/chain/block/roots.ts'
@@ -28,13 +28,17 @@ import { type Hex, releaseIfLong, toHex } from '#base/lib/bytes.ts'
 import { Fault, unlessFault } from '#base/lib/fault.ts'
 import { quantityText } from '#ethereum/rpc/encode/encode.ts'
 import { checkIsOfBlock, checkOrder, type ListName, withoutSurplus } from './listed-hashes.ts'
-import { type ComparedBatch, type EncodedReceipts, OPAQUE_TASKS, type ProvenBody } from './opaque-tasks.ts'
-import { type JsonItems, type JsonSlice, splitList } from './unparsed-response.ts'
+import {
+  type ComparedBatch,
+  type EncodedReceipts,
+  IGNORED_MAX,
+  OPAQUE_TASKS,
+  type ProvenBody,
+} from './opaque-tasks.ts'
+import { checkDepth, type JsonItems, type JsonSlice, parseResult, splitList } from './unparsed-response.ts'
 
 /** The most ommers that a block may have (Yellow Paper §11.1). */
 const OMMERS_MAX = 2
-/** The most contradicting fields that are reported for one block. */
-const IGNORED_MAX = 100
 /**
  * A batch ends with the transaction at which it reaches either limit. It then takes a few milliseconds, and its objects
  * die in the young generation.
@@ -47,6 +51,8 @@ export interface OpaqueBlock {
   readonly hasUnknownParts: boolean
   /** Fields of the node's JSON that contradict proven ones, such as `transaction.value`. */
   readonly ignored: readonly string[]
+  /** About the most memory that fetching it has taken. */
+  readonly bytes: number
 }
 
 export interface OpaqueBlockDeps {
@@ -93,17 +99,17 @@ class BlockFetch {
   }
 
   async run(): Promise<OpaqueBlock | undefined> {
-    const [fetched, raw] = await Promise.all([this.#fetchBody(), this.#fetchReceipts()])
+    const [fetched, forms] = await Promise.all([this.#fetchBody(), this.#fetchReceipts()])
     if (fetched === undefined) return undefined
 
     const { proven, json, items } = fetched
     const { body } = proven
-    if (isAbsent(raw.json.rest) && body.transactions.lengths.length > 0) return undefined
+    if (isAbsent(forms.json.rest) && body.transactions.lengths.length > 0) return undefined
 
     // Pair each transaction of the body with the node's JSON for it and for its receipt.
     const transactions = await this.#pair(body, 'transactions', { rest: json['transactions'], items })
-    const listed = await this.#pair(body, 'receipts', raw.json)
-    const receipts = await this.#proveReceipts(body, raw.encoded, listed)
+    const listed = await this.#pair(body, 'receipts', forms.json)
+    const receipts = await this.#proveReceipts(body, forms.raw, listed)
 
     const batches = await this.#compare(body, receipts, { transactions, receipts: listed })
     transactions.items.release()
@@ -111,7 +117,9 @@ class BlockFetch {
 
     const uncommitted = [...new Set([...transactions.others, ...listed.others])]
     const changes = { ...proven.changes, ...(uncommitted.length > 0 && { uncommitted }) }
+    const jsonBytes = [...items.sizes, ...listed.items.sizes].reduce((sum, size) => sum + size, 0)
     return {
+      bytes: jsonBytes + body.transactions.bytes.length + receipts.list.bytes.length,
       block: joinBatches(body, { receipts: receipts.list, batches, changes }),
       hasUnknownParts: proven.hasUnknownParts || batches.some(({ hasRawReceipt }) => hasRawReceipt),
       ignored: [...new Set([proven, ...batches].flatMap(({ ignored }) => ignored))].slice(0, IGNORED_MAX),
@@ -124,7 +132,7 @@ class BlockFetch {
     const [{ rest, items }, header, raw] = await Promise.all([
       this.#fetchList('eth_getBlockByHash', [hash, true], 'transactions'),
       this.#fetchList('eth_getHeaderByHash', [hash], 'transactions'),
-      this.#call('debug_getRawBlock', [hash]),
+      this.#call('debug_getRawBlock', [hash]).then(checkDepth),
     ])
     if (isAbsent(rest)) return undefined
 
@@ -132,7 +140,7 @@ class BlockFetch {
     checkIsOfBlock(json['hash'], hash, 'fields')
     const named = jsonList(json['uncles'] ?? [], 'uncles').slice(0, OMMERS_MAX)
     const ommers = await Promise.all(
-      named.map((_, i) => this.#call('eth_getUncleByBlockHashAndIndex', [hash, `0x${i}`])),
+      named.map((_, i) => this.#call('eth_getUncleByBlockHashAndIndex', [hash, `0x${i}`]).then(parseResult)),
     )
 
     const forms = { hash, json, header: header.rest, raw, ommers }
@@ -193,13 +201,14 @@ class BlockFetch {
 
   /** Fetches the receipts in both forms. One follows the other, so that only one response is in memory at a time. */
   async #fetchReceipts() {
-    const encoded = await orProblem('debug_getRawReceipts', this.#fetchRawReceipts())
-    return { encoded, json: await this.#fetchList('eth_getBlockReceipts', [this.#hash]) }
+    // Keep a failure for later, because the JSON may prove the receipts alone.
+    const raw = await this.#fetchRawReceipts().catch(asFault)
+    return { raw, json: await this.#fetchList('eth_getBlockReceipts', [this.#hash]) }
   }
 
-  async #fetchRawReceipts(): Promise<EncodedReceipts | string> {
+  async #fetchRawReceipts(): Promise<EncodedReceipts | undefined> {
     const { rest, items } = await this.#fetchList('debug_getRawReceipts', [this.#hash])
-    if (isAbsent(rest)) return 'debug_getRawReceipts is not served'
+    if (isAbsent(rest)) return undefined
 
     jsonList(rest, 'raw receipts')
     const indexes = [...items.sizes.keys()]
@@ -211,41 +220,51 @@ class BlockFetch {
   }
 
   /**
-   * Returns the raw receipts if they match the header, and otherwise those that the JSON yields.
+   * Returns the receipts from the first form that matches the header. That is the raw one, unless the root leaves out a
+   * field of theirs, for which the JSON is the better source.
    *
-   * @param raw the raw receipts, or why there are none
+   * @throws Fault chain/malformed, or the error with which the call for the raw receipts has failed
    */
   async #proveReceipts(
     body: FlatBody,
-    raw: EncodedReceipts | string,
+    raw: EncodedReceipts | Fault | undefined,
     json: Paired,
   ): Promise<EncodedReceipts> {
-    const rawProblem =
-      typeof raw === 'string' ? raw : await this.#problemOf('debug_getRawReceipts', body, raw)
-    if (typeof raw !== 'string' && rawProblem === undefined) return raw
+    const forms = [
+      { name: 'debug_getRawReceipts', decode: async () => raw },
+      { name: 'JSON', decode: () => this.#encodeJsonReceipts(body, json).catch(asFault) },
+    ]
+    const prefersJson = !(raw instanceof Fault) && raw?.isAllInRoot === false
+    const problems: string[] = []
 
+    for (const { name, decode } of prefersJson ? forms.toReversed() : forms) {
+      const found = await decode()
+      if (found === undefined || found instanceof Fault) {
+        problems.push(found ? `by ${name}, ${found.message}` : `${name} is not served`)
+        continue
+      }
+
+      const root = await this.#workers.run('receiptsRoot', found.list)
+      const difference =
+        compareField('receiptsRoot', toHex(root), toHex(body.header.receiptsRoot)) ??
+        compareField('number of receipts', found.list.lengths.length, body.transactions.lengths.length)
+      if (difference === undefined) return found
+      problems.push(`by ${name}, ${difference.field} is ${difference.computed}, not ${difference.expected}`)
+    }
+
+    if (raw instanceof Fault) ignoreChainFault(raw)
+    throw new Fault('chain/malformed', `cannot prove the block: ${problems.join('; ')}`)
+  }
+
+  async #encodeJsonReceipts(body: FlatBody, json: Paired): Promise<EncodedReceipts> {
     const types = itemsOf(body.transactions).map(envelopeType)
-    const encoding = this.#inBatches([json], ([receipts], from, to) =>
+    const parts = await this.#inBatches([json], ([receipts], from, to) =>
       this.#workers.run('encodeJsonReceipts', {
         receipts: receipts as JsonSlice,
         types: types.slice(from, to),
       }),
     )
-    const rebuilt = await orProblem('JSON', encoding.then(joinReceipts))
-    const problem = typeof rebuilt === 'string' ? rebuilt : await this.#problemOf('JSON', body, rebuilt)
-    if (typeof rebuilt !== 'string' && problem === undefined) return rebuilt
-    throw new Fault('chain/malformed', `cannot prove the block: ${rawProblem}; ${problem}`)
-  }
-
-  /** Checks receipts against the header, and describes the first mismatch. */
-  async #problemOf(form: string, body: FlatBody, { list }: EncodedReceipts): Promise<string | undefined> {
-    const root = await this.#workers.run('receiptsRoot', list)
-    const difference: Difference | undefined =
-      compareField('receiptsRoot', toHex(root), toHex(body.header.receiptsRoot)) ??
-      compareField('number of receipts', list.lengths.length, body.transactions.lengths.length)
-    return (
-      difference && `by ${form}, ${difference.field} is ${difference.computed}, not ${difference.expected}`
-    )
+    return joinReceipts(parts)
   }
 
   /**
@@ -356,6 +375,7 @@ function joinReceipts(parts: readonly EncodedReceipts[]): EncodedReceipts {
     list,
     logCounts: parts.flatMap(({ logCounts }) => logCounts),
     cumulativeGas: parts.flatMap(({ cumulativeGas }) => cumulativeGas),
+    isAllInRoot: parts.every(({ isAllInRoot }) => isAllInRoot),
   }
 }
 
@@ -382,14 +402,10 @@ function joinBatches(
   }
 }
 
-/** Converts the fault of a form that cannot be decoded into its description. */
-async function orProblem<T>(form: string, decoding: Promise<T>): Promise<T | string> {
-  try {
-    return await decoding
-  } catch (error) {
-    ignoreChainFault(error)
-    return `by ${form}, ${(error as Fault).message}`
-  }
+/** Returns a Fault, and rethrows any other error. */
+function asFault(error: unknown): Fault {
+  if (error instanceof Fault) return error
+  throw error
 }
 
 /** Rethrows any error except that of a response which is malformed or does not prove. */

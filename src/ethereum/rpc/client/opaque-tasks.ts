@@ -39,7 +39,7 @@ import {
   encodeReceipt,
 } from '#ethereum/chain/transaction/receipt-rlp.ts'
 import { contractAddressOf, recoverSender } from '#ethereum/chain/transaction/sender.ts'
-import { hasMessage } from '#ethereum/chain/transaction/system-types.ts'
+import { hasMessage, systemTypeOf } from '#ethereum/chain/transaction/system-types.ts'
 import type { Transaction } from '#ethereum/chain/transaction/transaction.ts'
 import { type ByteList, concatAll, itemsOf, toByteList } from '#base/lib/byte-list.ts'
 import { type Hex, toHex } from '#base/lib/bytes.ts'
@@ -56,8 +56,8 @@ import {
 import { checkIsOfBlock, HASH_FIELDS, itemsOfBlock, type ListName, otherHashesIn } from './listed-hashes.ts'
 import { type JsonSlice, parseResult, parseSlice } from './unparsed-response.ts'
 
-/** The most contradicting fields that one task reports. */
-const IGNORED_MAX = 100
+/** The most contradicting fields that are reported for one block. */
+export const IGNORED_MAX = 100
 const NO_SENDER = new Uint8Array(20)
 
 /** The tasks. Each throws Fault chain/* if its input is malformed or does not prove. */
@@ -102,6 +102,8 @@ export interface EncodedReceipts {
   readonly list: ByteList
   readonly logCounts: readonly number[]
   readonly cumulativeGas: readonly bigint[]
+  /** False if a receipt may lack a field that the root leaves out, or have it wrong, such as a deposit's nonce before Canyon. */
+  readonly isAllInRoot: boolean
 }
 
 function summaryOf(encoded: readonly Uint8Array[], receipts: readonly Receipt[]): EncodedReceipts {
@@ -109,7 +111,14 @@ function summaryOf(encoded: readonly Uint8Array[], receipts: readonly Receipt[])
     list: toByteList(encoded),
     logCounts: receipts.map(({ logs }) => logs.length),
     cumulativeGas: receipts.map(({ cumulativeGasUsed }) => cumulativeGasUsed),
+    isAllInRoot: receipts.every(isAllInRoot),
   }
+}
+
+function isAllInRoot({ type, extra }: Receipt): boolean {
+  const system = systemTypeOf(type)
+  if (system === undefined || system.receiptExtra.length === 0) return true
+  return extra !== undefined && system.isInRoot?.(extra) !== false
 }
 
 /** The node's results for a block. */

@@ -14,7 +14,7 @@ import { JSON_BYTE, parsePieces, splitJson } from './large-responses.ts'
 
 /** The size above which a response is left unparsed, if its caller allows that. Parsing this much takes under 1 ms. */
 export const UNPARSED_BYTES_MIN = 64 * 1024
-/** The deepest nesting that is accepted in a list's items, because comparing, cloning and serializing are recursive. */
+/** The deepest nesting that is accepted in a result, because comparing, cloning and serializing are recursive. */
 const DEPTH_MAX = 64
 /** The size from which a response is worth freeing by hand. */
 const RELEASED_BYTES_MIN = 1024 * 1024
@@ -46,11 +46,11 @@ export function isUnparsed(result: unknown): result is UnparsedResponse {
 
 /** Returns a call's result as a value. @throws Fault chain/malformed */
 export function parseResult(result: unknown): unknown {
-  if (!isUnparsed(result)) return result
+  if (!isUnparsed(result)) return checkDepth(result)
 
   // Check for an error, because a node that streams a result may append one to a part of it.
   const response = jsonObject(parse(result.pieces), 'a response')
-  if (!response['error']) return response['result']
+  if (!response['error']) return checkDepth(response['result'])
   throw new Fault('chain/malformed', 'the response has both a result and an error')
 }
 
@@ -86,7 +86,7 @@ export async function splitList(
   }
   const sizes = items.map((parts) => parts.reduce((sum, { length }) => sum + length, 0))
   return {
-    rest: checkDepth(parseResult({ pieces: [concatAll(rest)] })),
+    rest: parseResult({ pieces: [concatAll(rest)] }),
     items: { sizes, slice, release: () => releasePieces(result.pieces) },
   }
 }
@@ -169,8 +169,9 @@ function asMalformed<T>(read: () => T): T {
   }
 }
 
-function checkDepth<T>(value: T): T {
-  if (!isDeeperThan(value, DEPTH_MAX)) return value
+/** Returns a result unless it is nested too deeply. An unparsed one is checked when it is parsed. @throws Fault chain/malformed */
+export function checkDepth<T>(value: T): T {
+  if (isUnparsed(value) || !isDeeperThan(value, DEPTH_MAX)) return value
   throw new Fault('chain/malformed', `JSON has more than ${DEPTH_MAX} levels of nesting`)
 }
 

@@ -8,7 +8,7 @@ import { parseResult } from '#ethereum/rpc/client/unparsed-response.ts'
 import { isResponseTooLarge, type RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import type { EngineClient } from '#master/client/engine-client.ts'
-import { unparsedClient } from '#master/client/unparsed-client.ts'
+import { cloneable, readResponse, unparsedClient } from '#master/client/unparsed-client.ts'
 
 /** The connections to the node. `heavy` is for large responses. */
 export interface NodeClients {
@@ -37,7 +37,10 @@ export function createNodeHost(
   const clients = {
     client: unparsedClient(client, onUnparsed),
     heavy: unparsedClient(heavy, onUnparsed),
-    engine,
+    engine: engine && {
+      request: async (method: string, params: readonly unknown[]) =>
+        cloneable(method, await engine.request(method, params)),
+    },
   }
   return {
     call: ({ via, method, params }) => clients[via].call(method, params).catch(withoutCause),
@@ -67,17 +70,7 @@ export function hostedClients(
 
 /** @throws Fault master/client-bad-response */
 function parsed(method: string, result: unknown): unknown {
-  try {
-    return parseResult(result)
-  } catch (cause) {
-    if (!(cause instanceof Fault)) throw cause
-    throw new Fault(
-      'master/client-bad-response',
-      `invalid response to ${method}: ${cause.message}`,
-      {},
-      { cause },
-    )
-  }
+  return readResponse(method, () => parseResult(result))
 }
 
 /** Rethrows an error so that it means the same without its cause, which does not reach another thread. */

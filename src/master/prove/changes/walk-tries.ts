@@ -30,6 +30,8 @@ export interface PeerHost {
   snap(request: {
     readonly what: Parameters<SnapRequester>[0]
     readonly fields: Uint8Array
+    /** The size of the responses that this attempt of the task has had. */
+    readonly receivedBytes: number
   }): Promise<Uint8Array>
   /** Reports that trie nodes keep arriving. */
   progress(): void
@@ -50,14 +52,16 @@ export async function walkTries(
     signal,
   }: { readonly workers: Workers<WalkTasks>; readonly host: PeerHost; readonly signal: AbortSignal },
 ): Promise<ProvenChanges> {
-  // Apply the limit on bytes to all workers together too.
-  let received = 0
-  const snap: PeerHost['snap'] = async (request) => {
-    const response = await host.snap(request)
-    received += response.length
-    if (received > DIFF_LIMITS.bytesMax)
+  // Apply the limit on bytes to all comparisons together too. Each reports its own sum, which starts over if it is repeated.
+  const received: number[] = []
+  const newHost = (): PeerHost => {
+    const index = received.push(0) - 1
+    const snap: PeerHost['snap'] = async (request) => {
+      received[index] = request.receivedBytes
+      if (received.reduce((sum, bytes) => sum + bytes) <= DIFF_LIMITS.bytesMax) return host.snap(request)
       throw tooLarge(`${DIFF_LIMITS.bytesMax} bytes of trie nodes and code`)
-    return response
+    }
+    return { ...host, snap }
   }
 
   const lanes = workers.count()
@@ -70,7 +74,7 @@ export async function walkTries(
         workers.run(
           'compareSubtrees',
           { roots, subtrees, splits: lanes > 1 },
-          { lane, host: { ...host, snap }, signal },
+          { lane, host: newHost(), signal },
         ),
       ),
     )
@@ -114,8 +118,12 @@ export function createWalkTasks({ clock, cache }: { readonly clock: Clock; reado
 
 /** Returns what `diffStates` needs to get its trie nodes over snap/1 from a task's host. */
 export function diffDepsOf(roots: Roots, { request, signal }: TaskContext<PeerHost>, clock: Clock) {
-  const sendRequest: SnapRequester = async (what, fields) =>
-    decodeRlp(await request('snap', { what, fields: encodeRlp(fields) })) as readonly RlpItem[]
+  let receivedBytes = 0
+  const sendRequest: SnapRequester = async (what, fields) => {
+    const response = await request('snap', { what, fields: encodeRlp(fields), receivedBytes })
+    receivedBytes += response.length
+    return decodeRlp(response) as readonly RlpItem[]
+  }
 
   return {
     source: snapNodes(sendRequest, roots, signal),
