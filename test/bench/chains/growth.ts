@@ -17,6 +17,7 @@ export async function measureProfile(profile: Profile, plan: Plan): Promise<Meas
     'warm-up': { blocks: 32, transactions: profile.usual },
     usual: { blocks: 32, transactions: profile.usual },
     full: { blocks: 6, transactions: profile.full },
+    'last merges': { blocks: 32, transactions: 0 },
     empty: { blocks: 32, transactions: 0 },
   }
   await using stack = new AsyncDisposableStack()
@@ -33,7 +34,11 @@ export async function measureProfile(profile: Profile, plan: Plan): Promise<Meas
   }
   const usual = await measure('usual')
   const { rows, violations = [] } = await checkForecast(rig.deployment, usual)
-  return { rows: [usual, ...rows, await measure('full'), await measure('empty')], violations }
+  const full = await measure('full')
+
+  // Let the stores merge the earlier blocks first, so that the empty ones show only the fixed cost.
+  await rig.follow('last merges')
+  return { rows: [usual, ...rows, full, await measure('empty')], violations }
 }
 
 async function usedBytes(rig: Rig<string>, { path }: Profile): Promise<Record<string, number>> {
