@@ -61,6 +61,8 @@ interface PendingAppend {
   fail(error: unknown): void
 }
 
+type AppendListener = (bytes: number, records: readonly LogRecord[]) => void
+
 export interface SegmentedLog {
   append(records: readonly Uint8Array[]): Promise<readonly number[]>
   /**
@@ -81,10 +83,10 @@ export interface SegmentedLog {
   bounds(): LogBounds
   identity(): string
   /**
-   * Subscribes to appends. The listener receives the size of the newly readable records. Returns an
-   * unsubscribe function.
+   * Subscribes to appends. The listener receives the size of the newly readable records, and the records,
+   * which it must copy to keep them. Returns an unsubscribe function.
    */
-  onAppend(listener: (bytes: number) => void): () => void
+  onAppend(listener: AppendListener): () => void
   /**
    * Drops whole segments below `position`, oldest first, but never the active one. A crash in between leaves
    * a log that starts earlier.
@@ -161,7 +163,7 @@ class Log implements SegmentedLog {
   readonly #deps: OpenDeps
   readonly #identity: Uint8Array
   readonly #segments: Segment[]
-  readonly #listeners = new Set<(bytes: number) => void>()
+  readonly #listeners = new Set<AppendListener>()
   /** Offset between the wall clock and the monotonic clock when the log was opened. */
   readonly #epochMs: number
 
@@ -285,7 +287,7 @@ class Log implements SegmentedLog {
     return toHex(this.#identity).slice(2)
   }
 
-  onAppend(listener: (bytes: number) => void): () => void {
+  onAppend(listener: AppendListener): () => void {
     this.#listeners.add(listener)
     return () => this.#listeners.delete(listener)
   }
@@ -521,7 +523,10 @@ class Log implements SegmentedLog {
     segment.end = at
 
     for (const [i, each] of group.entries()) each.settle(positions[i] as number[])
-    for (const listener of this.#listeners) listener(bytes)
+    const appended = group
+      .flatMap(({ records }) => records)
+      .map((bytes, i) => ({ position: durable + i, bytes }))
+    for (const listener of this.#listeners) listener(bytes, appended)
     await writeSyncedEnd(this.#deps.syncedEnd, segment.next, this.#deps.checksum)
   }
 

@@ -148,7 +148,7 @@ test('the feed host buffers at most one window and one response for a stalled re
 
 test('the feed host pushes a record that is appended just as a tail reaches the end of the log', async () => {
   const records: LogRecord[] = []
-  let grown = (_bytes: number): void => {}
+  let grown = (_bytes: number, _records: readonly LogRecord[]): void => {}
   let reads = 0
   const log = logWith({
     onAppend: (listener) => {
@@ -160,7 +160,7 @@ test('the feed host pushes a record that is appended just as a tail reaches the 
       // The read completes in the same event loop iteration in which the next record is synced.
       if (reads++ === 0) {
         records.push({ position: 0, bytes: new Uint8Array(1) })
-        grown(0)
+        grown(1, records)
       }
       return found
     },

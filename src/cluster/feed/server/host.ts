@@ -24,6 +24,7 @@ import type { Logger } from '#base/io/logger.ts'
 import type { Meter } from '#base/io/meter.ts'
 import type { Connection, Listener, Transport } from '#base/io/net/transport.ts'
 import { FEED_HOST_VERSIONS } from '#cluster/net/versions.ts'
+import type { LogRecord } from '#base/io/record-log/record-log.ts'
 import type { SegmentedLog } from '#base/io/record-log/segmented-log.ts'
 import { feedHostLimits } from './limits.ts'
 
@@ -62,6 +63,11 @@ export interface FeedHostDeps extends HandshakeDeps {
   readonly meter: Meter
 }
 
+interface ClientDeps extends FeedHostDeps {
+  /** Reads the records of one push. */
+  readonly readTail: (from: number) => Promise<readonly LogRecord[]>
+}
+
 /**
  * Starts serving `deps.log` at `options.listen`: the `feed` service for appends and reads, and the `trim`
  * service if a trim secret is set.
@@ -78,6 +84,11 @@ export async function startFeedHost(
     connections: deps.meter.gauge('drover_feed_host_connections', 'Open client connections.'),
   }
 
+  // Serve the tails that are up to date from a copy of the last append, so that each costs no read of the disk.
+  let newest: readonly LogRecord[] = []
+  const readTail: ClientDeps['readTail'] = async (from) =>
+    newest[0]?.position === from ? newest : deps.log.read(from, { maxBytes: PUSH_BYTES_MAX })
+
   const clients = new Set<Client>()
   const take = (connection: Connection, caller: Caller): void => {
     if (clients.size >= CLIENTS_MAX) {
@@ -89,7 +100,7 @@ export async function startFeedHost(
       return
     }
 
-    const client = new Client(connection, caller, deps, (records, bytes) => {
+    const client = new Client(connection, caller, { ...deps, readTail }, (records, bytes) => {
       metrics.appended.add(records)
       metrics.bytes.add(bytes)
     })
@@ -108,7 +119,9 @@ export async function startFeedHost(
     ...deps,
     take,
   })
-  const stopPushing = deps.log.onAppend(() => {
+  const stopPushing = deps.log.onAppend((bytes, records) => {
+    const kept = bytes <= PUSH_BYTES_MAX ? records : []
+    newest = kept.map(({ position, bytes }) => ({ position, bytes: new Uint8Array(bytes) }))
     for (const client of clients) client.push()
   })
 
@@ -150,7 +163,7 @@ interface Tail {
 class Client {
   readonly #connection: Connection
   readonly #caller: Caller
-  readonly #deps: FeedHostDeps
+  readonly #deps: ClientDeps
   readonly #tails = new Map<number, Tail>()
   /** Is called after each append, for the metrics. */
   readonly #appended: (records: number, bytes: number) => void
@@ -162,7 +175,7 @@ class Client {
   constructor(
     connection: Connection,
     caller: Caller,
-    deps: FeedHostDeps,
+    deps: ClientDeps,
     appended: (records: number, bytes: number) => void,
   ) {
     this.#connection = connection
@@ -299,7 +312,7 @@ class Client {
       while (tail.mayHaveMore && isOpen() && tail.inFlightBytes < TAIL_WINDOW_BYTES)
         await this.#enqueue(async () => {
           tail.mayHaveMore = false
-          const records = await this.#deps.log.read(tail.next, { maxBytes: PUSH_BYTES_MAX })
+          const records = await this.#deps.readTail(tail.next)
           if (records.length === 0 || !isOpen()) return
           assert(records[0]?.position === tail.next, 'a tail must not have gaps')
 

@@ -1,4 +1,5 @@
 /** An RPC thread's end of the link to gateways. It serves their requests, and reports every change of the store. */
+import type { StoreView } from '#store/store-view.ts'
 import type { MemoryBudget } from '#base/io/memory-budget.ts'
 import type { HeadContext } from '#ethereum/chain/block/head-context.ts'
 import type { Clock } from '#base/io/clock.ts'
@@ -76,18 +77,21 @@ export async function openLink(
       isLowOnMemory: isLowOnMemory(),
     })
 
+  const servedKey = (storeView: StoreView): string =>
+    JSON.stringify([served(storeView), storeView.catchingUpTo, storeView.repairMarker()])
+
   let lastKey = ''
   let head: HeadContext | undefined
   /**
-   * Returns true if nothing but the feed position has changed since the previous call: the values in
-   * `lastKey` are the same, and the applier has `decided` on no head. The link server can then delay the
-   * status until the next heartbeat.
+   * Returns true if nothing urgent has changed since the previous call: the values in `lastKey` are the same,
+   * and the applier has `decided` on no head. The link server can then delay the status until the next
+   * heartbeat. The commit that indexes and prunes after each block thus wakes no gateway.
    */
   const isOnlyPosition = (): boolean => {
     const before = lastKey
     head = applier.decided().at(-1) ?? head
     lastKey = [
-      sharedStatus.sequence(),
+      withView(store, servedKey),
       sharedStatus.isReady(),
       sharedStatus.conditions(),
       head && sharedStatus.settings.suggestedTip(head.head),
