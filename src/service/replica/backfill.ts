@@ -27,13 +27,10 @@ const POLL_INTERVAL_MS = 1_000
  * block keeps its old blocks, up to `retainedTo`, and lacks those in between.
  */
 export function startBackfill(
-  options: ReplicaOptions &
-    BackfillOptions &
-    StateSyncOptions &
-    FeedSettings &
-    GenesisSettings & { readonly window: () => Horizon },
+  options: ReplicaOptions & BackfillOptions & StateSyncOptions & FeedSettings & GenesisSettings,
   deps: Omit<BackfillDeps, 'masters' | 'workers' | 'hasFreeSpace'> & {
     readonly store: Store
+    readonly window: () => Horizon
     readonly found: (() => DiscoveredPeers) | undefined
   },
   scope: Scope,
@@ -54,7 +51,7 @@ export function startBackfill(
     }
 
     await runBackfill(
-      { window: options.window, fillsOnlyGaps, loadPercent: options.syncDutyCyclePercent },
+      { window: deps.window, fillsOnlyGaps, loadPercent: options.syncDutyCyclePercent },
       { ...deps, masters, workers, hasFreeSpace, commit },
       signal,
     )

@@ -64,8 +64,8 @@ interface SyncDeps extends Deps, Pick<RebaseDeps, 'commit' | 'held'> {
  * opens the store to readers. Undefined if the replica uses no snapshots.
  */
 export function startSnapshotSync(
-  options: Settings & { readonly window: () => Horizon },
-  deps: SyncDeps,
+  options: Settings,
+  deps: SyncDeps & { readonly window: () => Horizon },
   scope: Scope,
 ): ((feed: RecordLog) => Promise<void>) | undefined {
   const { kv, store, sharedStatus, commit, held, clock, log } = deps
@@ -81,7 +81,7 @@ export function startSnapshotSync(
     if (!store.hasPartialState()) return
 
     const repository = await openReplicaRepository({ ...options, pausesMax: BUSY_RETRIES_MAX }, deps, signal)
-    const oldest = () => withView(store, (view) => oldestWanted(options.window(), view, store))
+    const oldest = () => withView(store, (view) => oldestWanted(deps.window(), view, store))
     await runRebaseLoop(
       {
         store,

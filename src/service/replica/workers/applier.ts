@@ -171,7 +171,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
   const taskDeps = { store, commit, found, sharedStatus: status, clock, log }
 
   const members = backfillPort && connectBlockSource(createMailbox(backfillPort), scope.signal)
-  if (!isOnDemand) startBackfill({ ...options, window }, { ...taskDeps, members, meter, condition }, scope)
+  if (!isOnDemand) startBackfill(options, { ...taskDeps, window, members, meter, condition }, scope)
 
   const held = watchHolds(options.dataPath, { store, sharedStatus: status, log }, scope)
 
@@ -198,8 +198,8 @@ await runThread('applier', async ({ scope, onCommand }) => {
   const restore = isOnDemand
     ? undefined
     : startSnapshotSync(
-        { ...options, horizon, trie, window },
-        { ...taskDeps, kv, held: heldOrChecked },
+        { ...options, horizon, trie },
+        { ...taskDeps, kv, window, held: heldOrChecked },
         scope,
       )
 
