@@ -5,6 +5,7 @@ import type { Frame } from '#ethereum/chain/block/frame.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import { bigintTo } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
+import type { ProverName } from '#master/prove/prover.ts'
 import { estimateBlockBytes } from '#store/block-size-estimate.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 import { stored } from '#store/testing/stored.ts'
@@ -71,7 +72,7 @@ function assertNear(actual: number | null | undefined, expected: number, share: 
 
 const bytesOf = (transfers: number): number => estimateBlockBytes(frameWith(transfers), stored)
 const size = (found: ChainSample | undefined) =>
-  sizeChain(found ?? assert.fail('no sample'), { genesisHash: GENESIS_HASH, walksTrie: false })
+  sizeChain(found ?? assert.fail('no sample'), { genesisHash: GENESIS_HASH, hasRules: true, sources: [] })
 
 for (const blockTimeMs of [200, 450, 12_000])
   test(`sampleChain covers the last day of blocks of ${blockTimeMs} ms with a bounded number of reads`, async () => {
@@ -115,6 +116,17 @@ test('sampleChain reads fewer blocks from a slow node', async () => {
 
 test('sampleChain returns nothing at block 0', async () => {
   assert.equal((await sample({ head: 0, blockTimeMs: 200 })).found, undefined)
+})
+
+test('sizeChain gives a master more cores the dearer its way of proving blocks is', async () => {
+  const found = (await sample({ head: 1_000, blockTimeMs: 200 })).found ?? assert.fail('no sample')
+  const coresWith = (hasRules: boolean, ...sources: ProverName[]): number =>
+    Number(sizeChain(found, { genesisHash: GENESIS_HASH, hasRules, sources }).cores?.master)
+
+  assert.ok(coresWith(true, 'witness') < coresWith(false, 'outcome'))
+  assert.ok(coresWith(false, 'outcome') < coresWith(false, 'walk'))
+  assert.equal(coresWith(false, 'hints'), coresWith(false, 'walk'))
+  assert.equal(coresWith(false), coresWith(false, 'walk'))
 })
 
 const NO_STATE = 'Not measured: the size of the state, which nodes do not report'

@@ -10,6 +10,7 @@ import { fetchBlockWithoutRules } from '#master/client/fetch-without-rules.ts'
 import { fetchHeaderAt, fetchRef } from '#master/client/fetch.ts'
 import type { Finding } from '#master/profile/findings.ts'
 import { oldestAt } from '#master/profile/profile.ts'
+import type { ProverName } from '#master/prove/prover.ts'
 import { type BlockReader, sampleChain } from './chain-sample.ts'
 import type { DiskPlan } from './disk-space.ts'
 import { startTrials } from './prove-block.ts'
@@ -47,7 +48,7 @@ export async function checkSizing(
 
   const compress = createZstd()
   const tryBlock = canProve ? startTrials(client, deps, scope) : undefined
-  const sources = new Set<string>()
+  const sources: ProverName[] = []
   const reader: BlockReader = {
     header: (number) =>
       inTime(async () => {
@@ -63,7 +64,7 @@ export async function checkSizing(
     async prove(header) {
       const trial = tryBlock && (await inTime(() => tryBlock(header)))
       if (trial?.kind !== 'proven') return undefined
-      sources.add(trial.source)
+      sources.push(trial.source)
       return decodeFrame(trial.frame.bytes, compress, 'covered')
     },
   }
@@ -75,7 +76,7 @@ export async function checkSizing(
     return unknown('not measured, because the node has served no block with its receipts')
 
   const { genesis } = deps.chain
-  const sizing = sizeChain(sample, { genesisHash: genesis.hash, walksTrie: sources.has('walk') })
+  const sizing = sizeChain(sample, { genesisHash: genesis.hash, hasRules, sources })
   const roomBytes = disk && freeDiskBytes(disk.path) - disk.freeDiskBytesMin
   const text = describeSizing(sizing, { roomBytes, ageSeconds: clock.wallMs() / 1_000 - sample.timestamp })
   return { finding: { topic: TOPIC, status: 'ok', text }, sizing }

@@ -5,25 +5,29 @@
 import { parseHorizon } from '#base/lib/units.ts'
 import { assert } from '#base/lib/assert.ts'
 import { HEARTBEAT_MS } from '#master/options.ts'
-import { defaultBlockBytesMax } from '#replica/backfill/options.ts'
+import type { ProverName } from '#master/prove/prover.ts'
+import { DEFAULT_BLOCK_DAYS, defaultBlockBytesMax } from '#replica/backfill/options.ts'
 import { replicaOptions } from '#replica/rpc/options.ts'
 import { formatDuration, formatSize } from '#service/snapshot/progress.ts'
 import { estimateStore } from '#store/size-estimate.ts'
 import { TRIE_BYTES_PER_LEAF } from '#store/trie/limits.ts'
 import { type ChainSample, DAY_SECONDS } from './chain-sample.ts'
 
-/** The CPU time of each role for a block and for a million gas, in ms (`npm run bench -- chains`). */
+/**
+ * The CPU time of each role for an empty block and for a million gas, in ms, fitted to benchmarks such as `chains`.
+ * A master's depends on whether it executes a block, proves the changes that the node lists, or compares two tries.
+ */
 const CPU_MS = {
-  master: { block: 10, mgas: 8 },
-  walkingMaster: { block: 10, mgas: 12 },
-  replica: { block: 7, mgas: 2.2 },
-  gateway: { block: 5, mgas: 0.4 },
+  executingMaster: { block: 50, mgas: 8 },
+  listedMaster: { block: 50, mgas: 10.5 },
+  comparingMaster: { block: 50, mgas: 12.5 },
+  replica: { block: 23, mgas: 2.5 },
+  gateway: { block: 15, mgas: 0.8 },
 } as const
 
 /** The feed's records besides the frames, in bytes: those of each block, and a master's heartbeat. */
 const BLOCK_RECORDS_BYTES = 650
 const HEARTBEAT_BYTES = 280
-const DEFAULT_BLOCK_DAYS = 30
 
 /** What is added to each kind of data, in bytes. A figure that could not be measured is null. */
 interface Growth {
@@ -54,11 +58,15 @@ export interface Sizing {
 /**
  * Scales the average block to a day, to the default windows and to cores.
  *
- * @param chain.walksTrie whether a master would find the state changes by comparing tries, which costs it more
+ * @param chain.sources the sources that have proven the sampled blocks
  */
 export function sizeChain(
   { sampled, blockTimeMs, gas, contents, changes }: ChainSample,
-  chain: { readonly genesisHash: string; readonly walksTrie: boolean },
+  chain: {
+    readonly genesisHash: string
+    readonly hasRules: boolean
+    readonly sources: readonly ProverName[]
+  },
 ): Sizing {
   // A master sends two heartbeats for each block, and more on a slow chain.
   const heartbeats = Math.max(2, (blockTimeMs ?? 0) / HEARTBEAT_MS)
@@ -82,7 +90,7 @@ export function sizeChain(
 
   const coresOf = ({ block, mgas }: (typeof CPU_MS)[keyof typeof CPU_MS]): number =>
     (block + (mgas * gas) / 1e6) / (blockTimeMs as number)
-  const master = chain.walksTrie ? CPU_MS.walkingMaster : CPU_MS.master
+  const master = CPU_MS[kindOfMaster(chain)]
 
   return {
     sampled,
@@ -99,6 +107,14 @@ export function sizeChain(
       ? { master: coresOf(master), replica: coresOf(CPU_MS.replica), gateway: coresOf(CPU_MS.gateway) }
       : null,
   }
+}
+
+/** Returns how a master would prove the chain's blocks. Without rules or a sample, it assumes the dearest way. */
+function kindOfMaster({ hasRules, sources }: Parameters<typeof sizeChain>[1]): keyof typeof CPU_MS {
+  if (hasRules) return 'executingMaster'
+
+  const comparesTries = sources.length === 0 || sources.includes('walk') || sources.includes('hints')
+  return comparesTries ? 'comparingMaster' : 'listedMaster'
 }
 
 function times(bytes: number | undefined, blocks: number | undefined): number | null {

@@ -5,7 +5,8 @@
 import type { Horizon, OptionTable, OptionValues } from '#base/lib/options.ts'
 import type { Store } from '#store/store.ts'
 
-const DEFAULT_WINDOW: Horizon = { kind: 'time', seconds: 30 * 86_400 }
+export const DEFAULT_BLOCK_DAYS = 30
+const DEFAULT_WINDOW: Horizon = { kind: 'time', seconds: DEFAULT_BLOCK_DAYS * 86_400 }
 
 export const backfillOptions = {
   history: {

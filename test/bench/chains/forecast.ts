@@ -22,7 +22,10 @@ export async function checkForecast(deployment: Deployment, measured: BenchRow):
     if (Math.abs(kb - actual) <= ERROR_MAX * actual) return []
     return `${measured.server}: ${field} is ${actual.toFixed(1)}, but drover doctor forecasts ${kb.toFixed(1)}`
   })
-  return { rows: [{ what: 'forecast for usual', server: measured.server, ...forecast }], violations }
+  return {
+    rows: [{ what: 'forecast for usual', server: measured.server, ...forecast, blocksKb: kbOf(blocks) }],
+    violations,
+  }
 }
 
 async function readSizing(deployment: Deployment): Promise<Sizing> {
