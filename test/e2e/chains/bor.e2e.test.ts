@@ -47,12 +47,14 @@ test('a cluster attached to a simulated bor serves fee logs and state syncs, and
   })
   t.after(cluster.stop)
   const { url } = cluster.gateway
+  const replica = cluster.replicas[0]?.url ?? ''
+  // Ask the replica, because the gateway serves the node's head while the master catches up.
   const serves = (number: number) =>
     waitFor(
       `block ${number}`,
       120_000,
       async () =>
-        Number(await result(url, 'eth_blockNumber').catch(String)) === number ||
+        Number(await result(replica, 'eth_blockNumber').catch(String)) === number ||
         assert.fail(`${cluster.master.log}${cluster.replicas[0]?.process.log}`),
     )
   await serves(79) // otherwise the cluster could start at a later block and never execute these
@@ -63,8 +65,7 @@ test('a cluster attached to a simulated bor serves fee logs and state syncs, and
     ])
   await serves(96)
 
-  const request = (method: string, ...params: unknown[]) =>
-    result(cluster.replicas[0]?.url ?? '', method, params)
+  const request = (method: string, ...params: unknown[]) => result(replica, method, params)
   assert.equal(Number(await request('eth_getBalance', producer.address, 'latest')), 17 * 21_000 * 3)
   assert.equal(Number(await request('eth_getStorageAt', RECEIVER, '0x0', 'latest')), 2)
   const fees = {
