@@ -10,6 +10,7 @@ import { InternalReader } from './forward/internal-reads.ts'
 import { Upstream } from './forward/upstreams.ts'
 import type { Head, HeadView } from './head/head.ts'
 import type { Members } from './members.ts'
+import { clientOf } from './routing/members.ts'
 import { RouteLoop } from './routing/route-loop.ts'
 import { Router } from './routing/router.ts'
 
@@ -42,8 +43,13 @@ export function createReads(options: GatewaySettings, deps: Deps) {
   }
 
   // Both sets share the loop that sends and retries requests, and the forwarder to the nodes and upstreams.
+  const blockTimeMs = (): number | undefined =>
+    links
+      .all('master')
+      .map((link) => clientOf(link)?.chain?.blockTimeMs)
+      .find(Boolean)
   const upstreams = createEndpoints('upstream').map(
-    (endpoint) => new Upstream(endpoint, { links, clock, log, metrics }),
+    (endpoint) => new Upstream(endpoint, { links, blockTimeMs, clock, log, metrics }),
   )
   const responses = new Responses(options.cacheBytes ?? 0)
   const coalesce = options.cacheBytes ? coalesceForwards(responses, clock) : undefined

@@ -18,7 +18,7 @@ import { Upstream } from './upstreams.ts'
 const SERVED = headAt(5)
 
 /** Sets up two upstreams at the served head, whose logs are their names. */
-function setUp() {
+function setUp(blockMs?: number) {
   const clock = createVirtualClock()
   const healthy = { head: 105, branch: 0, hangs: false }
   const first = { ...healthy }
@@ -43,7 +43,11 @@ function setUp() {
   const links = { identity: () => ({ chainId: 1 }) } as Pick<Links, 'identity'>
   const upstreams = ['first', 'second'].map(
     (name, index) =>
-      new Upstream(new Endpoint(`http://${name}`, { kind: 'upstream', index }, deps), { ...deps, links }),
+      new Upstream(new Endpoint(`http://${name}`, { kind: 'upstream', index }, deps), {
+        ...deps,
+        links,
+        blockTimeMs: () => blockMs,
+      }),
   )
   const { forwarder } = createTestForwarder(clock, undefined, upstreams)
   /** Reads the logs up to a block. Returns which upstream served them, and after how many milliseconds. */
@@ -75,6 +79,12 @@ test('an upstream must have the newest block that can affect a read, and only a 
     Object.assign(first, state)
     assert.deepEqual(await read(to), expected, JSON.stringify([state, to]))
   }
+})
+
+test('an upstream that is three seconds behind a fast chain is waited for', async () => {
+  const { first, read } = setUp(200)
+  first.head = 90
+  assert.deepEqual(await read(81), ['second', 500])
 })
 
 test('an upstream that receives each block a little late serves every read', async () => {

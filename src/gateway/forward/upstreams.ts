@@ -21,6 +21,7 @@ import type { CallLimits, Reply } from '#gateway/routing/route-loop.ts'
 import type { Source } from '#gateway/routing/plan.ts'
 import { type ForwardRequest, type ForwardResponse, TOO_LARGE, toForwardResponse } from './master-request.ts'
 import type { Endpoint } from './endpoint.ts'
+import { windowBlocks } from '#ethereum/chain/block/window.ts'
 import { SKEW } from '#cluster/link/client-data.ts'
 import {
   type Bound,
@@ -88,6 +89,8 @@ interface UpstreamInfo {
 
 interface Deps {
   readonly links: Pick<Links, 'identity'>
+  /** Returns the chain's block time, if it is known. */
+  readonly blockTimeMs?: () => number | undefined
   readonly clock: Clock
   readonly log: Logger
   readonly metrics: GatewayMetrics
@@ -347,7 +350,8 @@ export class Upstream {
     const sinceMs = this.#lag?.sinceMs ?? clock.nowMs()
     this.#lag = { number, sinceMs }
     const staysBehind = order !== 'last' && clock.nowMs() >= sinceMs + WAIT_MS
-    if (staysBehind || (await this.#lagBehind(number, limits)) > SKEW.blocks) return 'lacks the served head'
+    const lagMax = windowBlocks(SKEW, this.#deps.blockTimeMs?.())
+    if (staysBehind || (await this.#lagBehind(number, limits)) > lagMax) return 'lacks the served head'
     return 'is about to have the served head'
   }
 
