@@ -21,7 +21,7 @@ import { type ReplicaInvocation, type ReplicaUrls, resolveInvocation, STOP_MS } 
 import { connectToMasters, startMissingStateFetcher } from './missing-state.ts'
 import { Confirmer } from '#replica/rpc/portable/confirmer.ts'
 import { ON_DEMAND_OPTIONS } from './on-demand.ts'
-import { recallRetention } from './retention.ts'
+import { recallRetention } from '#service/retention/retention.ts'
 import { startReplicaThreads } from './replica-threads.ts'
 import type { RpcPartsOptions } from './rpc-parts.ts'
 import { isStateSyncEnabled } from './synced-state.ts'

@@ -15,7 +15,13 @@ import { openStore } from '#store/open-store.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import { recallRetention, type Retention, settleRetention, writeRetention } from './retention.ts'
+import {
+  recallRetention,
+  recordRestoredRetention,
+  type Retention,
+  settleRetention,
+  writeRetention,
+} from './retention.ts'
 
 const OLDER_DEFAULTS = {
   stateHistory: parseHorizon('10000,32GB'),
@@ -44,7 +50,8 @@ function directory(t: TestContext, { blocks, trie = false }: { blocks?: number; 
     const kept = await settleRetention({ ...options, ...recalled }, { store, log })
     return { recalled, kept, warnings }
   }
-  return { dataPath, start }
+  const restore = () => recordRestoredRetention(dataPath, openStore(kv, { compress: stored }), silent)
+  return { dataPath, start, restore }
 }
 
 function fill(store: ReturnType<typeof openStore>, blocks: number): void {
@@ -137,15 +144,29 @@ test('every narrowing is logged, and no widening', async (t) => {
 
 test('a store without a usable record keeps the state history that exceeds the default', async (t) => {
   const { start, dataPath } = directory(t, { blocks: 10_300 })
-  assert.deepEqual((await start()).kept, { ...DEFAULTS, stateHistory: { kind: 'all' } })
+  assert.deepEqual((await start()).kept, { ...OLDER_DEFAULTS, stateHistory: { kind: 'all' } })
 
   writeFileSync(join(dataPath, 'retention'), 'damaged')
   assert.deepEqual((await start()).kept.stateHistory, { kind: 'all' })
 })
 
 test('a store without a record keeps its trie, and the defaults if it is within them', async (t) => {
-  assert.deepEqual((await directory(t, { blocks: 0, trie: true }).start()).kept, { ...DEFAULTS, trie: true })
-  assert.deepEqual((await directory(t, { blocks: 300 }).start()).kept, DEFAULTS)
+  assert.deepEqual((await directory(t, { blocks: 0, trie: true }).start()).kept, {
+    ...OLDER_DEFAULTS,
+    trie: true,
+  })
+  assert.deepEqual((await directory(t, { blocks: 300 }).start()).kept, OLDER_DEFAULTS)
+})
+
+test('a restored store fits its disk like a new one, unless its directory has a record', async (t) => {
+  const restored = directory(t, { blocks: 300 })
+  await restored.restore()
+  assert.deepEqual((await restored.start()).kept, DEFAULTS)
+
+  const older = directory(t, { blocks: 300 })
+  await older.start()
+  await older.restore()
+  assert.deepEqual((await older.start()).kept, OLDER_DEFAULTS)
 })
 
 test('a store without a record logs a value only if that shortens its history', async (t) => {

@@ -4,7 +4,8 @@
  * only a new store gets the default.
  *
  * The record is a file beside the store, so that it also holds for the store that replaces a damaged one. A store
- * without a record, such as a restored one, keeps whatever it has beyond the defaults.
+ * without a record, such as one of an earlier release, keeps whatever it has beyond the defaults, and the disk does not
+ * limit its history.
  */
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
@@ -92,7 +93,8 @@ export async function settleRetention(
   { store, log }: { readonly store: Store; readonly log: Logger },
 ): Promise<Retention> {
   const recorded = readRetention(directory, log)
-  const retention = { ...(recorded ?? inferRetention(directory, store)), ...given }
+  const isNew = store.identity() === undefined
+  const retention = { ...(recorded ?? inferRetention(directory, store, { isNew })), ...given }
   if (given.blockHistory !== undefined) delete retention.fitsDisk
 
   for (const [history, option] of HISTORY_OPTIONS) {
@@ -108,6 +110,19 @@ export async function settleRetention(
 
   if (!isDeepStrictEqual(retention, recorded)) await writeRetention(directory, retention)
   return retention
+}
+
+/**
+ * Records the retention of a store that has just been restored, unless its directory has a record. It keeps what the
+ * snapshot had beyond the defaults, and otherwise counts as new.
+ *
+ * @throws Fault disk/not-writable, disk/full, disk/failed
+ */
+export async function recordRestoredRetention(dataPath: string, store: Store, log: Logger): Promise<void> {
+  if (readCheckedFile(join(dataPath, RETENTION_FILE), log) !== undefined) return
+
+  const directory = { dataPath, serve: 'all' }
+  await writeRetention(directory, inferRetention(directory, store, { isNew: true }))
 }
 
 /** Reads the record. Returns undefined if it is missing, damaged, or was written for another kind of replica. */
@@ -130,7 +145,11 @@ function kindOf({ serve, isOnDemand }: Directory): string {
 }
 
 /** Returns the defaults, except that a history which they would shorten is kept whole, and so is a trie. */
-function inferRetention({ serve }: Directory, store: Store): Retention {
+function inferRetention(
+  { serve }: Directory,
+  store: Store,
+  { isNew }: { readonly isNew: boolean },
+): Retention {
   const orAll = (history: History, window: Horizon): Horizon =>
     wouldShorten(store, history, window) ? ALL : window
   const blockHistory = orAll('blockHistory', defaultBlockWindow(serve, store))
@@ -138,7 +157,7 @@ function inferRetention({ serve }: Directory, store: Store): Retention {
   return {
     stateHistory: orAll('stateHistory', parseHorizon(replicaOptions.horizon.default) as Horizon),
     blockHistory,
-    ...(blockHistory.kind !== 'all' && { fitsDisk: true }),
+    ...(isNew && blockHistory.kind !== 'all' && { fitsDisk: true }),
     backfills: false,
     trie: store.trieStatus().kind !== 'none',
   }

@@ -6,6 +6,7 @@ import { printLine } from './progress.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { floorOf, floorOptions } from '#base/io/storage/disk-floor.ts'
 import { openRefillable } from '#service/repair/open-refillable.ts'
+import { recordRestoredRetention } from '#service/retention/retention.ts'
 import { createSpaceClaim } from '#base/io/node/disk/free-space.ts'
 import { fetchChunks } from '#cluster/snapshot/restore/fetch.ts'
 import { restoreHistory } from '#cluster/snapshot/restore/history.ts'
@@ -42,6 +43,8 @@ export async function restoreReplica(
   if (snapshot.history && locationKind(task.repository.first.address) === 'peer')
     printLine('a peer serves blocks from before the feed only to a running replica with --block-history')
   else await restoreHistory(snapshot, { ...task, store, signal: task.scope.signal })
+
+  await recordRestoredRetention(values.dataPath, store, task.log)
 }
 
 /**

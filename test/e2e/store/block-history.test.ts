@@ -113,7 +113,7 @@ test('a default window stops growing at the free space of its disk, and reports 
   const SCALE = 1e6
   const spareBytes = 0.5 * SCALE * store.blockBytes()
   const blockBytes = (): number => SCALE * store.blockBytes()
-  const blockWindow = fitToDisk(horizon('30d'), { blockBytes, spareBytes: () => spareBytes })
+  const blockWindow = fitToDisk(horizon('30d'), { clock, blockBytes, spareBytes: () => spareBytes })
   const stoppedAt = blockWindow()
   follow(1_500, 'all')
 
@@ -127,6 +127,11 @@ test('a default window stops growing at the free space of its disk, and reports 
   assert.deepEqual(blockWindow(), stoppedAt)
   assert.ok(oldest() > 400 && oldest() < 600, `the oldest block is ${oldest()}`)
   assert.deepEqual(conditions.all(), ['replica/history-fits-disk'])
+
+  // A history that has stopped at its full length lacks nothing.
+  const isComplete = () => ({ ...stoppedAt, kind: 'time', seconds: 1 }) as const
+  new Compactor(horizon('128'), { ...deps, blockWindow: isComplete }).step(store.commit)
+  assert.deepEqual(conditions.all(), [])
 })
 
 test('a store is pruned to its window, but not within the state history or above the finalized block', () => {

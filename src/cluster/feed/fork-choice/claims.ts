@@ -17,8 +17,8 @@ import type { FeedMachine } from './machine.ts'
 import { type Candidate, QUEUED_FRAMES, type Turn } from './publish-queue.ts'
 
 /**
- * Maximum number of remembered claims, which is enough for four masters that each have the maximum number of
- * frames waiting to be published. The oldest claim is forgotten first.
+ * Maximum number of remembered claims, which is enough for four masters whose publish queues are full, at
+ * five blocks a second. The oldest claim is forgotten first.
  */
 const CLAIMS_MAX = 4 * blocksLasting(QUEUED_FRAMES.minMs)
 

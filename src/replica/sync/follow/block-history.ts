@@ -12,6 +12,8 @@ import { oldestRetained, SHORTEST_WINDOW, sizeLimitOf } from './state-history.ts
 export const PRUNED_BLOCK_ROWS_MAX = 4_000
 /** A window is filled only to this share of its size, so that pruned blocks are not fetched again. */
 const FILLED_SHARE = 0.9
+/** A history that covers this share of its duration counts as complete. */
+const COMPLETE_SHARE = 0.98
 
 type Sized = Pick<Store, 'blockBytes'>
 
@@ -32,6 +34,13 @@ export function blocksToPrune(
   const wanted = oldestRetained(window, { ...storeView, historyFrom: chainFrom }, store.blockBytes)
   const below = Math.min(wanted, prunedTo, heads.head.number - SHORTEST_WINDOW.blocks)
   return below > chainFrom ? below : undefined
+}
+
+/** Returns whether the stored blocks cover clearly less time than a window. */
+export function isShortOf(window: Horizon, storeView: StoreView): boolean {
+  const secondsAt = (number: number): number => storeView.header(number)?.timestamp ?? 0
+  const seconds = secondsAt(storeView.heads.head.number) - secondsAt(storeView.chainFrom)
+  return window.kind === 'time' && seconds < COMPLETE_SHARE * window.seconds
 }
 
 /**

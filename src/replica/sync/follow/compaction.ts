@@ -18,7 +18,7 @@ import { withView, type Store, type StoreWriter } from '#store/store.ts'
 import { MERGE_POLICY } from '#store/diff-layers/limits.ts'
 import type { FittedWindow } from './disk-share.ts'
 import { HistoryLimit, type HistoryLimitDeps } from './history-limit.ts'
-import { blocksToPrune, PRUNED_BLOCK_ROWS_MAX } from './block-history.ts'
+import { blocksToPrune, isShortOf, PRUNED_BLOCK_ROWS_MAX } from './block-history.ts'
 import { sizeLimitOf } from './state-history.ts'
 
 /**
@@ -162,10 +162,14 @@ export class Compactor {
       const window = this.#blockWindow?.()
       const blocksFrom = blocksToPrune(window, storeView, this.#store)
       if (window?.isLimitedByDisk !== undefined)
-        this.#conditions?.set('replica/history-fits-disk', window.isLimitedByDisk, {
-          oldest: storeView.chainFrom,
-          bytes: sizeLimitOf(window),
-        })
+        this.#conditions?.set(
+          'replica/history-fits-disk',
+          window.isLimitedByDisk && isShortOf(window, storeView),
+          {
+            oldest: storeView.chainFrom,
+            bytes: sizeLimitOf(window),
+          },
+        )
 
       // Finish the last pruning first, because the size of the history is meaningful only after its rows are
       // deleted. `prunedTo` is the block up to which that pruning goes.

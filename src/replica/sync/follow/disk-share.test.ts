@@ -10,15 +10,21 @@ const MONTH = { kind: 'time', seconds: 30 * 86_400 } as const
 /** A volume with stores whose files never shrink. */
 function volume(roomBytes: number, count: number) {
   const disk = { spareBytes: roomBytes }
+  let nowMs = 0
+  const clock = { nowMs: () => nowMs }
   const stores = Array.from({ length: count }, () => {
     const sizes = { bytes: 0, fileBytes: 0 }
-    const window = fitToDisk(MONTH, { blockBytes: () => sizes.bytes, spareBytes: () => disk.spareBytes })
+    const window = fitToDisk(MONTH, {
+      clock,
+      blockBytes: () => sizes.bytes,
+      spareBytes: () => disk.spareBytes,
+    })
     return Object.assign(sizes, { window })
   })
 
   /** Gives each store this many gigabytes of new blocks, in steps, and prunes it after each. */
-  const follow = (gigabytes: number): void => {
-    for (let step = 0; step < 10 * gigabytes; step++)
+  const follow = (gigabytes: number, hoursPerStep = 6): void => {
+    for (let step = 0; step < 10 * gigabytes; step++, nowMs += hoursPerStep * 3_600_000)
       for (const store of stores) {
         store.bytes += GB / 10
         disk.spareBytes -= Math.max(0, store.bytes - store.fileBytes)
@@ -58,4 +64,24 @@ test('fitToDisk keeps the size of a history while others fill the disk, and lets
   disk.spareBytes += 75 * GB
   follow(10)
   assert.deepEqual([sizes(), areLimited()], [[40], [false]])
+})
+
+test('fitToDisk deletes nothing while others take most of the space for a few hours', () => {
+  const { disk, follow, sizes, areLimited } = volume(100 * GB, 1)
+  follow(12, 0.1)
+  disk.spareBytes = 10 * GB
+  follow(5, 0.1)
+  assert.deepEqual([sizes(), areLimited()], [[17], [false]])
+
+  follow(5, 0.1)
+  assert.deepEqual([sizes(), areLimited()], [[18], [true]])
+})
+
+test('fitToDisk stops a history at once if it has outgrown its share before a restart', () => {
+  const window = fitToDisk(MONTH, {
+    clock: { nowMs: () => 0 },
+    blockBytes: () => 12 * GB,
+    spareBytes: () => 5 * GB,
+  })
+  assert.equal(sizeLimitOf(window()), 12 * GB)
 })
