@@ -24,6 +24,7 @@ const WITHOUT_COMMAND = {
     'status/report-text',
     'status/screen',
     'status/status',
+    'status/stores-view',
     'status/watch',
     'feed/summary',
     'help',

@@ -53,7 +53,7 @@ test('whyNotSent lets only reads through, and signed transactions only on reques
   const unknown = ['admin_addPeer', 'debug_setHead', 'eth_subscribe', 'ETH_sendRawTransaction', 'evm_mine']
   for (const method of [...withEffects, ...unknown]) {
     assert.equal(isSent(method, false), false, method)
-    assert.equal(isSent(method, true), /^(eth|bor)_sendRaw/.test(method), method)
+    assert.equal(isSent(method, true), /^(eth|bor|base)_sendRaw/.test(method), method)
   }
   assert.deepEqual(
     [[], ['/file'], { file: '/file' }].map((params) => isSent('debug_getBadBlocks', true, params)),

@@ -97,6 +97,7 @@ function paramsOf(method: Method, subjects: Subjects, form: Form): unknown {
     traceFilter: { fromBlock: number, toBlock: tag, toAddress: [address] },
     // Parameters of the type `object`, by name.
     conditions: { blockNumberMax: 9 },
+    validity: {},
     overrides,
     blockOverrides,
     options: { tracer: 'callTracer', ...(method.about.startsWith('call') && { stateOverrides: overrides }) },
