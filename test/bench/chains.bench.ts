@@ -1,7 +1,10 @@
 /**
  * Benchmark: blocks of Base and of BNB Smart Chain (chains/profiles.ts), which a master follows without rules, beside
  * geth's import of the same blocks. The state has 0.3 million accounts and slots with `--quick`, and else 2.7 million.
- * docs/reference/benchmarks.md describes the method.
+ *
+ * geth imports blocks of the workload's mix. A proxy gives them each chain's timestamps, and sends Base's changes as
+ * reth's notifications, without trie data. Blocks are fed one at a time, so CPU times include idle work. The master has
+ * the threads of an eight-core machine. The run fails if doctor's forecast of disk growth is off by more than a quarter.
  *
  *   --only NAME,…  `walk` and `listed` for blocks of 2,000 transactions, `wallets`, `log_block` or one of its parts
  *                  `log_block/base` and `log_block/bsc`, and `base` and `bsc` for a chain's own blocks and disk growth
