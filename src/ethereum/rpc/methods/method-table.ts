@@ -541,7 +541,7 @@ export const METHODS = {
 /** The namespaces common to all chains, with the version that geth reports for all of its own. */
 export const MODULES = Object.fromEntries(
   Object.keys(METHODS)
-    .filter((name) => name.includes('_') && !name.startsWith('bor_'))
+    .filter((name) => name.includes('_') && !/^(bor|base)_/.test(name))
     .map((name) => [name.split('_')[0], '1.0']),
 )
 
