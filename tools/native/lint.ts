@@ -2,8 +2,10 @@
 import { spawnSync } from 'node:child_process'
 import type { Outcome } from './outcome.ts'
 
+const WASM_TARGET = 'wasm32-unknown-unknown'
+
 /** The features and flags of the two builds differ, and so does the code that each compiles. */
-const BUILDS = [['--workspace'], ['--package', 'drover-evm', '--target', 'wasm32-unknown-unknown']]
+const BUILDS = [['--workspace'], ['--package', 'drover-evm', '--target', WASM_TARGET]]
 
 /** The files that are older than the check. Remove one when you rewrite it. */
 const NOT_LINTED = ['native/src/crypto/bn254.rs']
@@ -25,6 +27,9 @@ export function runRustfmt(): Outcome {
 
 /** Fails on any warning of clippy or the compiler, apart from those in `NOT_LINTED`. */
 export function runClippy(): Outcome {
+  // Add the target, because a toolchain that was installed beforehand may lack it.
+  spawnSync('rustup', ['target', 'add', WASM_TARGET], { cwd: 'crates', env: pinnedEnv(), stdio: 'inherit' })
+
   for (const build of BUILDS) {
     const { failure, output } = cargo('clippy', '--locked', '--quiet', '--message-format=json', ...build)
     const warnings = (output.match(/.+/g) ?? [])
@@ -41,10 +46,9 @@ export function runClippy(): Outcome {
 /** Runs cargo. `failure` is undefined if it succeeds. */
 function cargo(...args: readonly string[]): { failure: Outcome | undefined; output: string } {
   // As in build.sh, the addon may use one unstable function.
-  const { RUSTUP_TOOLCHAIN: _, ...inherited } = process.env
   const { status, error, stdout } = spawnSync('cargo', args, {
     cwd: 'crates',
-    env: { ...inherited, RUSTC_BOOTSTRAP: 'drover_native' },
+    env: { ...pinnedEnv(), RUSTC_BOOTSTRAP: 'drover_native' },
     stdio: ['ignore', 'pipe', 'inherit'],
     encoding: 'utf8',
     maxBuffer: Infinity,
@@ -52,4 +56,10 @@ function cargo(...args: readonly string[]): { failure: Outcome | undefined; outp
 
   const reason = error === undefined ? 'see its output above' : `install rustup (${error.message})`
   return { failure: status === 0 ? undefined : { verdict: 'FAILED', reason }, output: stdout ?? '' }
+}
+
+/** Returns the environment without an override of the pinned toolchain. */
+function pinnedEnv(): NodeJS.ProcessEnv {
+  const { RUSTUP_TOOLCHAIN: _, ...inherited } = process.env
+  return inherited
 }
