@@ -42,12 +42,13 @@ export function createReads(options: GatewaySettings, deps: Deps) {
     )
   }
 
-  // Both sets share the loop that sends and retries requests, and the forwarder to the nodes and upstreams.
   const blockTimeMs = (): number | undefined =>
     links
       .all('master')
       .map((link) => clientOf(link)?.chain?.blockTimeMs)
       .find(Boolean)
+
+  // Both sets share the loop that sends and retries requests, and the forwarder to the nodes and upstreams.
   const upstreams = createEndpoints('upstream').map(
     (endpoint) => new Upstream(endpoint, { links, blockTimeMs, clock, log, metrics }),
   )

@@ -15,7 +15,8 @@ import { type ChainSample, DAY_SECONDS } from './chain-sample.ts'
 
 /**
  * The CPU time of each role for an empty block and for a million gas, in ms, fitted to benchmarks such as `chains`,
- * on cores on which geth imports 140 Mgas/s. A master's depends on whether it executes a block, proves the changes that the node lists, or compares two tries.
+ * on cores on which geth imports 140 Mgas/s. A master's depends on whether it executes a block, proves the changes
+ * that the node lists, or compares two tries.
  */
 const CPU_MS = {
   executingMaster: { block: 50, mgas: 8 },

@@ -38,9 +38,7 @@ export function blocksToPrune(
 
 /** Returns whether the stored blocks cover clearly less time than a window. */
 export function isShortOf(window: Horizon, storeView: StoreView): boolean {
-  const secondsAt = (number: number): number => storeView.header(number)?.timestamp ?? 0
-  const seconds = secondsAt(storeView.heads.head.number) - secondsAt(storeView.chainFrom)
-  return window.kind === 'time' && seconds < COMPLETE_SHARE * window.seconds
+  return window.kind === 'time' && storedSeconds(storeView) < COMPLETE_SHARE * window.seconds
 }
 
 /**
@@ -55,7 +53,6 @@ export function oldestWanted(window: Horizon, storeView: StoreView, store: Sized
   // take (`used`) to the window's `limit`.
   const extrapolate = (used: number, limit: number): number =>
     head + 1 - Math.ceil(((head + 1 - oldest) * limit) / Math.max(1, used))
-  const secondsAt = (number: number): number => storeView.header(number)?.timestamp ?? 0
 
   // A store that was reset to a newer block keeps its earlier blocks, up to `belowGap`, hidden until the gap
   // above them is filled. They count towards the size all the same, so a size limit must not stop the filling
@@ -67,7 +64,14 @@ export function oldestWanted(window: Horizon, storeView: StoreView, store: Sized
   return Math.max(
     0,
     window.kind === 'blocks' ? head - window.blocks : 0,
-    window.kind === 'time' ? extrapolate(secondsAt(head) - secondsAt(oldest), window.seconds) : 0,
+    window.kind === 'time' ? extrapolate(storedSeconds(storeView), window.seconds) : 0,
     bytesMax === undefined ? 0 : Math.min(belowGap, extrapolate(store.blockBytes(), FILLED_SHARE * bytesMax)),
   )
+}
+
+/** Returns the time from the oldest stored block to the head. */
+function storedSeconds(storeView: StoreView): number {
+  const head = storeView.heads.head.number
+  const secondsAt = (number: number): number => storeView.header(number)?.timestamp ?? 0
+  return secondsAt(head) - secondsAt(Math.min(head, storeView.chainFrom))
 }

@@ -161,15 +161,11 @@ export class Compactor {
       const task = storeView.nextMaintenanceTask()
       const window = this.#blockWindow?.()
       const blocksFrom = blocksToPrune(window, storeView, this.#store)
-      if (window?.isLimitedByDisk !== undefined)
-        this.#conditions?.set(
-          'replica/history-fits-disk',
-          window.isLimitedByDisk && isShortOf(window, storeView),
-          {
-            oldest: storeView.chainFrom,
-            bytes: sizeLimitOf(window),
-          },
-        )
+      if (window?.isLimitedByDisk !== undefined) {
+        const isCutShort = window.isLimitedByDisk && isShortOf(window, storeView)
+        const fields = { oldest: storeView.chainFrom, bytes: sizeLimitOf(window) }
+        this.#conditions?.set('replica/history-fits-disk', isCutShort, fields)
+      }
 
       // Finish the last pruning first, because the size of the history is meaningful only after its rows are
       // deleted. `prunedTo` is the block up to which that pruning goes.
