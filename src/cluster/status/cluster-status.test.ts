@@ -48,14 +48,27 @@ test('the report of one gateway is enough for a verdict', () => {
 })
 
 test('the verdict is only a warning while one node is connected', () => {
-  const masters = [master('m1', { client: 'silent' }), master('m2')]
+  const masters = [
+    master('m1', { client: 'silent', conditions: ['master/client-unreachable'] }),
+    master('m2'),
+  ]
   assert.equal(title(report({ masters })), 'm1 cannot reach its node')
+})
+
+test('a node that pauses for a moment is not down', () => {
+  const paused = master('m1', { client: 'silent', clientSeconds: 1 })
+  assert.equal(title(report({ masters: [paused] })), 'Healthy')
+  assert.equal(title(report({ masters: [paused, master('m2')] })), 'Healthy')
+
+  const hung = { ...paused, conditions: ['master/client-unreachable' as const] }
+  assert.equal(title(report({ masters: [hung] })), 'Node is down')
+  assert.equal(statusOfGateway(report({ masters: [hung] }), AT_MS).status.verdict.level, 'critical')
 })
 
 test('an outage of the last master is critical once the gateway has stopped holding transactions', () => {
   const level = (more: Parameters<typeof master>[1]): string =>
     statusOfGateway(report({ masters: [master('m1', more)] }), AT_MS).status.verdict.level
-  for (const client of ['unlinked', 'silent', 'unreachable'] as const) {
+  for (const client of ['unlinked', 'unreachable'] as const) {
     assert.equal(level({ client, clientSeconds: 1 }), 'warning', client)
     assert.equal(level({ client, clientSeconds: 5 }), 'critical', client)
     assert.equal(level({ client, clientSeconds: 1, conditions: ['master/client-unreachable'] }), 'critical')

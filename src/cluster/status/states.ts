@@ -2,12 +2,19 @@
  * Maps the *phases* that a gateway reports for each replica and each master's node, such as `draining` or
  * `silent`, to the member states that the dashboard shows.
  */
+import type { ConditionCode } from '#base/telemetry/condition-table.ts'
 import { TOLERATED_LAG, windowBlocks } from '#ethereum/chain/block/window.ts'
 import type { MemberState } from './contract.ts'
 
 export type ReplicaPhase = 'ready' | 'catchingUp' | 'draining' | 'unreachable'
 /** The state of a master's node as a gateway sees it. `unlinked` means that the gateway cannot reach the master. */
 export type ClientPhase = 'connected' | 'maintenance' | 'silent' | 'unreachable' | 'unlinked'
+
+/** What a gateway knows of a master's node. */
+interface NodeReport {
+  readonly client: ClientPhase
+  readonly conditions?: readonly ConditionCode[]
+}
 
 /** Returns true if a lag of `blocks` exceeds the tolerance. An unknown lag does not. */
 export function isFarBehind(blocks: number | null, blockTimeMs: number | null): boolean {
@@ -25,14 +32,21 @@ export function replicaState(
 }
 
 /**
- * Returns the combined state of the cluster's nodes. They are down only if every node whose phase is known is
- * unreachable or silent.
+ * Returns the combined state of the cluster's nodes. They are down only if every master that the gateway reaches has
+ * lost its node.
  *
  * @param isStalled true if the next block is overdue, and no node has it
  */
-export function clientState(clients: readonly ClientPhase[], isStalled: boolean): MemberState {
-  const known = clients.filter((phase) => phase !== 'unlinked')
-  const isDown = known.length > 0 && known.every((phase) => phase === 'unreachable' || phase === 'silent')
-  if (isDown) return 'down'
+export function clientState(masters: readonly NodeReport[], isStalled: boolean): MemberState {
+  const known = masters.filter(({ client }) => client !== 'unlinked')
+  if (known.length > 0 && known.every(hasLostNode)) return 'down'
   return isStalled ? 'stalled' : 'at head'
+}
+
+/**
+ * Returns true if a master's node is down or hung. Gateways avoid a `silent` node after a second, but a busy node
+ * pauses that long, so it counts only once its master has raised the condition.
+ */
+export function hasLostNode({ client, conditions = [] }: NodeReport): boolean {
+  return client === 'unreachable' || (client === 'silent' && conditions.includes('master/client-unreachable'))
 }

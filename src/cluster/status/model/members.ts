@@ -74,10 +74,7 @@ export function describeMembers(facts: MemberInputs): readonly MemberRow[] {
  * when its last block was first seen.
  */
 function describeNode(masters: readonly MasterReport[], { at, report, blocks }: MemberInputs): MemberRow {
-  const state = clientState(
-    masters.map(({ client }) => client),
-    report !== undefined && isStalled(report),
-  )
+  const state = clientState(masters, report !== undefined && isStalled(report))
   return {
     id: 'client',
     role: 'client',

@@ -8,6 +8,7 @@
  */
 import type { Endpoint, Network, Role, UnreachablePath } from '#cluster/status/contract.ts'
 import type { GatewayReport } from '#cluster/status/gateway-report.ts'
+import { hasLostNode } from '#cluster/status/states.ts'
 import { hostOf } from '#cluster/status/reports/collect.ts'
 import {
   type ClusterReports,
@@ -270,12 +271,13 @@ function pathsInGatewayStatus(
     addLink(directory.ensure('replica', address, id), address, phase !== 'unreachable', phaseSeconds)
 
   // `client` is the state of a master's node as the gateway sees it: `unlinked` if the gateway cannot reach
-  // the master itself, and `silent` or `unreachable` if the master gets no responses from its node.
-  for (const { address, id, client, clientSeconds } of status.masters) {
+  // the master itself.
+  for (const entry of status.masters) {
+    const { address, id, client, clientSeconds } = entry
     const master = directory.ensure('master', address, id)
     addLink(master, address, client !== 'unlinked', clientSeconds)
 
-    if (client === 'silent' || client === 'unreachable') {
+    if (hasLostNode(entry)) {
       const since = at - 1_000 * (clientSeconds ?? 0)
       const error = master.report?.clientError ?? null
       paths.push({ from: master, to: 'client', service: 'client', isConnected: false, since, error })
