@@ -17,6 +17,7 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import {
   recallRetention,
+  recordedShortage,
   recordRestoredRetention,
   type Retention,
   settleRetention,
@@ -83,6 +84,17 @@ test('the disk limits neither the block history of an older store, nor one that 
   await start()
   await start('--block-history', '30d')
   assert.deepEqual((await start()).kept, { ...OLDER_DEFAULTS, backfills: true })
+})
+
+test('the start of a shortage of disk space outlasts a restart, and so does its end', async (t) => {
+  const { dataPath, start } = directory(t)
+  const restart = async () => recordedShortage({ dataPath, serve: 'all' }, (await start()).kept, silent)
+
+  for (const sinceMs of [1_800_000_000_000, undefined]) {
+    const shortage = await restart()
+    await shortage.set(sinceMs)
+    assert.equal((await restart()).sinceMs(), sinceMs)
+  }
 })
 
 test('an absent option keeps what the store was last given', async (t) => {

@@ -19,6 +19,7 @@ import { parseHorizon } from '#base/lib/units.ts'
 import { type BackfillOptions, defaultBlockWindow } from '#replica/backfill/options.ts'
 import { type ReplicaOptions, replicaOptions } from '#replica/rpc/options.ts'
 import { blocksToPrune } from '#replica/sync/follow/block-history.ts'
+import type { Shortage } from '#replica/sync/follow/disk-share.ts'
 import { oldestRetained, sizeLimitOf } from '#replica/sync/follow/state-history.ts'
 import { formatValue } from '#service/options/format.ts'
 import { isGiven, type Origin } from '#service/options/parse.ts'
@@ -41,6 +42,8 @@ export interface Retention {
   readonly backfills: boolean
   /** Set if `blockHistory` is a default that yields to the disk (disk-share.ts). The records of older stores lack it. */
   readonly fitsDisk?: true
+  /** Since when such a history has been larger than the free space, in Unix milliseconds. */
+  readonly shortSinceMs?: number | undefined
   readonly trie: boolean
 }
 
@@ -138,6 +141,23 @@ export function readRetention(directory: Directory, log: Logger): Retention | un
 export function writeRetention(directory: Directory, retention: Retention): Promise<void> {
   const text = JSON.stringify({ kind: kindOf(directory), ...retention })
   return createDisk(directory.dataPath, floorOf('metadata')).replace(RETENTION_FILE, encodeChecked(text))
+}
+
+/** Keeps the start of a shortage of disk space in the record. */
+export function recordedShortage(directory: Directory, retention: Retention, log: Logger): Shortage {
+  let { shortSinceMs } = retention
+  let written = Promise.resolve()
+
+  return {
+    sinceMs: () => shortSinceMs,
+    set(sinceMs) {
+      shortSinceMs = sinceMs
+      written = written
+        .then(() => writeRetention(directory, { ...retention, shortSinceMs }))
+        .catch((error) => log.warn('cannot record when the disk became short of space', { error }))
+      return written
+    },
+  }
 }
 
 function kindOf({ serve, isOnDemand }: Directory): string {

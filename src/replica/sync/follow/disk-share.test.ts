@@ -11,16 +11,23 @@ const MONTH = { kind: 'time', seconds: 30 * 86_400 } as const
 function volume(roomBytes: number, count: number) {
   const disk = { spareBytes: roomBytes }
   let nowMs = 0
-  const clock = { nowMs: () => nowMs }
+  const clock = { wallMs: () => nowMs }
   const stores = Array.from({ length: count }, () => {
     const sizes = { bytes: 0, fileBytes: 0 }
-    const window = fitToDisk(MONTH, {
-      clock,
-      blockBytes: () => sizes.bytes,
-      spareBytes: () => disk.spareBytes,
-    })
-    return Object.assign(sizes, { window })
+    let sinceMs: number | undefined
+    const start = () =>
+      fitToDisk(MONTH, {
+        clock,
+        blockBytes: () => sizes.bytes,
+        spareBytes: () => disk.spareBytes,
+        shortage: { sinceMs: () => sinceMs, set: async (ms) => void (sinceMs = ms) },
+      })
+    return Object.assign(sizes, { start, window: start() })
   })
+
+  const restart = (): void => {
+    for (const store of stores) store.window = store.start()
+  }
 
   /** Gives each store this many gigabytes of new blocks, in steps, and prunes it after each. */
   const follow = (gigabytes: number, hoursPerStep = 6): void => {
@@ -34,7 +41,7 @@ function volume(roomBytes: number, count: number) {
   }
   const sizes = (): number[] => stores.map(({ bytes }) => Math.round(bytes / GB))
   const areLimited = (): unknown[] => stores.map(({ window }) => window().isLimitedByDisk)
-  return { disk, follow, sizes, areLimited }
+  return { disk, follow, restart, sizes, areLimited }
 }
 
 test('fitToDisk gives the stores of a volume equal shares, and leaves one more free', () => {
@@ -44,7 +51,7 @@ test('fitToDisk gives the stores of a volume equal shares, and leaves one more f
     const share = defaultBlockBytesMax(300 * GB, count) / GB
     assert.deepEqual(sizes(), Array(count).fill(share))
     assert.deepEqual(areLimited(), Array(count).fill(true))
-    assert.ok(disk.spareBytes > 0.97 * share * GB)
+    assert.ok(disk.spareBytes > 0.95 * share * GB)
   }
 })
 
@@ -77,11 +84,29 @@ test('fitToDisk deletes nothing while others take most of the space for a few ho
   assert.deepEqual([sizes(), areLimited()], [[18], [true]])
 })
 
-test('fitToDisk stops a history at once if it has outgrown its share before a restart', () => {
-  const window = fitToDisk(MONTH, {
-    clock: { nowMs: () => 0 },
-    blockBytes: () => 12 * GB,
-    spareBytes: () => 5 * GB,
-  })
-  assert.equal(sizeLimitOf(window()), 12 * GB)
+test('fitToDisk neither ends nor repeats its wait at a restart', () => {
+  const { disk, follow, restart, sizes, areLimited } = volume(100 * GB, 1)
+  follow(12, 0.1)
+  disk.spareBytes = 10 * GB
+  follow(2, 0.1)
+  restart()
+  follow(3, 0.1)
+  assert.deepEqual([sizes(), areLimited()], [[17], [false]])
+
+  for (let i = 0; i < 5; i++) {
+    restart()
+    follow(1, 0.1)
+  }
+  assert.deepEqual([sizes(), areLimited()], [[18], [true]])
+})
+
+test('fitToDisk waits again for a shortage that follows one that has passed', () => {
+  const { disk, follow, restart, sizes } = volume(100 * GB, 1)
+  follow(12, 0.1)
+  for (const spareBytes of [10 * GB, 80 * GB, 10 * GB]) {
+    disk.spareBytes = spareBytes
+    restart()
+    follow(4, 0.1)
+  }
+  assert.deepEqual(sizes(), [24])
 })

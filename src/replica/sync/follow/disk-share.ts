@@ -6,7 +6,8 @@
  * for the state, the feed and the node. A history never shrinks because others fill the disk, as that would free no space.
  *
  * A history that has stopped deletes an old block for each new one, for good. So a shortage must last first, because a test
- * restore or the node's compaction can take the space for a while.
+ * restore or the node's compaction can take the space for a while. Its start is stored, so that a restart neither ends the
+ * wait nor begins it again.
  */
 import type { Clock } from '#base/io/clock.ts'
 import type { Horizon } from '#base/lib/options.ts'
@@ -21,21 +22,28 @@ const SHORTAGE_MS = 6 * 3_600_000
 export type FittedWindow = Horizon & { readonly isLimitedByDisk?: boolean }
 
 export interface DiskShareDeps {
-  readonly clock: Pick<Clock, 'nowMs'>
+  readonly clock: Pick<Clock, 'wallMs'>
   readonly blockBytes: () => number
   /** Returns the free space above `--min-free-disk`. */
   readonly spareBytes: () => number
+  readonly shortage: Shortage
+}
+
+/** The stored time since which the history has been larger than the free space. */
+export interface Shortage {
+  /** Returns that time in Unix milliseconds, or undefined while there is room. */
+  sinceMs(): number | undefined
+  /** Takes effect at once, and resolves when the write has ended. It never rejects. */
+  set(sinceMs: number | undefined): Promise<void>
 }
 
 /** Returns a function that gives `window` with the size that the disk allows now. */
 export function fitToDisk(
   window: Horizon,
-  { clock, blockBytes, spareBytes }: DiskShareDeps,
+  { clock, blockBytes, spareBytes, shortage }: DiskShareDeps,
 ): () => FittedWindow {
   if (window.kind === 'all') return () => window
 
-  // Count a shortage at the start as lasting, or each restart would take more of the disk.
-  let hadRoomAtMs = Number.NEGATIVE_INFINITY
   let stoppedAtBytes: number | undefined
 
   return () => {
@@ -43,9 +51,13 @@ export function fitToDisk(
     const bytes = blockBytes()
     if (stoppedAtBytes !== undefined && allowed > RESUME_FACTOR * stoppedAtBytes) stoppedAtBytes = undefined
 
-    const mayWait = allowed > LOW_DISK_BYTES_MIN && clock.nowMs() < hadRoomAtMs + SHORTAGE_MS
-    if (bytes <= allowed) hadRoomAtMs = clock.nowMs()
-    else if (!mayWait) stoppedAtBytes ??= bytes
+    const nowMs = clock.wallMs()
+    const isShort = bytes > allowed || stoppedAtBytes !== undefined
+    const sinceMs = isShort ? (shortage.sinceMs() ?? nowMs) : undefined
+    if (sinceMs !== shortage.sinceMs()) void shortage.set(sinceMs)
+
+    const hasSpace = allowed > LOW_DISK_BYTES_MIN
+    if (sinceMs !== undefined && (!hasSpace || nowMs >= sinceMs + SHORTAGE_MS)) stoppedAtBytes ??= bytes
 
     // While it waits, the history has no limit in bytes.
     const limit = stoppedAtBytes ?? (bytes <= allowed ? allowed : undefined)

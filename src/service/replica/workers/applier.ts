@@ -40,7 +40,7 @@ import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import { type CallDeps, type DiscoveredPeers, createJoinPointFetcher } from '#replica/state-sync/sources.ts'
 import type { BackfillOptions } from '#replica/backfill/options.ts'
 import { openStore } from '#store/open-store.ts'
-import { type GivenRetention, settleRetention } from '#service/retention/retention.ts'
+import { type GivenRetention, recordedShortage, settleRetention } from '#service/retention/retention.ts'
 import { createThreadPeers } from '#service/runtime/threads/thread-peers.ts'
 import { runThread } from '#service/runtime/threads/worker-entry.ts'
 import { lowerOwnPriority } from '#base/io/node/thread/priority.ts'
@@ -157,8 +157,9 @@ await runThread('applier', async ({ scope, onCommand }) => {
 
   // The block history window. The default of a new store also has the size that the disk allows.
   const spareBytes = (): number => freeDiskBytes(options.dataPath) - floorOf('backfill', options)
+  const shortage = recordedShortage(options, retention, log)
   const window = retention.fitsDisk
-    ? fitToDisk(blockHistory, { clock, blockBytes: store.blockBytes, spareBytes })
+    ? fitToDisk(blockHistory, { clock, blockBytes: store.blockBytes, spareBytes, shortage })
     : () => blockHistory
 
   // The background tasks write through the applier, so their commits fail until it has started.
