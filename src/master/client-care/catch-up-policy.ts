@@ -14,7 +14,6 @@
  * each such move.
  */
 import { type BlockRef, sameBlock } from '#ethereum/chain/block/block-ref.ts'
-import { TOLERATED_LAG } from '#ethereum/chain/block/window.ts'
 
 /** How long a probe block must stay the head. A consensus client sets the head in every slot of 12 s. */
 export const PROBE_MS = 15_000
@@ -40,6 +39,8 @@ export interface NodeReading {
   readonly connection: number | undefined
   /** How many blocks the node is behind the cluster's head. */
   readonly lag: number
+  /** The lag up to which the node does not count as behind, at the chain's block time. */
+  readonly toleratedLag: number
   /** True while the node is out of service for maintenance, or syncs from its peers. */
   readonly isBusy: boolean
 }
@@ -72,7 +73,7 @@ export class CatchUpPolicy {
   /**
    * Compares a reading with the previous one, and returns what to do now.
    *
-   * A catch-up begins once the node is more than `TOLERATED_LAG.blocks` behind, and has been idle for
+   * A catch-up begins once the node is more than `toleratedLag` behind, and has been idle for
    * `#idleMs`. It goes on until the node has reached the cluster's head, with a pause of `PROBE_MS` after
    * each probe block. Any activity of another program ends it, and the wait begins again.
    */
@@ -80,7 +81,7 @@ export class CatchUpPolicy {
     this.#observe(node, nowMs)
 
     if (node.lag <= 0) this.#isCatchingUp = false
-    if (node.lag <= TOLERATED_LAG.blocks && !this.#isCatchingUp) return 'level'
+    if (node.lag <= node.toleratedLag && !this.#isCatchingUp) return 'level'
     if (node.isBusy) return 'busy'
 
     const waitedMs = nowMs - this.#sinceMs
@@ -130,7 +131,7 @@ export class CatchUpPolicy {
     // Back off if another program has moved the head back, until it has brought the node to the cluster's head.
     if (node.head.number < last.head.number) {
       this.#idleMs = Math.min(Math.max(2 * this.#idleMs, YIELD.minMs), YIELD.maxMs)
-    } else if (node.head.number > last.head.number && node.lag <= TOLERATED_LAG.blocks) {
+    } else if (node.head.number > last.head.number && node.lag <= node.toleratedLag) {
       this.#idleMs = IDLE_MS
     }
 

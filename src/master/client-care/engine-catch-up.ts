@@ -28,6 +28,7 @@ import type { MasterConditions } from '#master/metrics.ts'
 import type { ClientCareTracker } from '#master/status/client-care-status.ts'
 import type { NodeHead } from '#master/status/node-head.ts'
 import type { ReportedState } from '#master/status/reported-state.ts'
+import { TOLERATED_LAG, windowBlocks } from '#ethereum/chain/block/window.ts'
 import { CatchUpPolicy, type CatchUpStep } from './catch-up-policy.ts'
 
 /** The longest backoff between attempts that fail to move the head. */
@@ -135,6 +136,7 @@ class EngineCatchUp {
       finality: `${polledChain?.safe?.hash} ${polledChain?.finalized?.hash}`,
       connection: client.connection?.().id,
       lag: (readBack.heads()?.head.number ?? 0) - head.number,
+      toleratedLag: windowBlocks(TOLERATED_LAG, this.#parts.blockTime.ms()),
       isBusy: isLeased || conditions.has('master/client-syncing'),
     }
 
