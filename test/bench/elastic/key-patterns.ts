@@ -3,7 +3,7 @@ import { hash } from 'node:crypto'
 import { assemble } from '#ethereum/evm/portable/assemble.ts'
 import type { Hex } from '#base/lib/bytes.ts'
 
-export const HOT_SLOTS = 200
+const HOT_SLOTS = 200
 /** Each step takes a key from the stack, and leaves the next one. */
 const STEPS = {
   hot: `37 ADD ${HOT_SLOTS} SWAP1 MOD DUP1 SLOAD POP `,

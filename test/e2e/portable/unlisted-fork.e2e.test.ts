@@ -35,6 +35,8 @@ const BALANCE = 10n ** 15n
 const L1_FEE = 10n ** 13n
 /** The overloaded node runs two calls at a time, and so 40 a second. */
 const CAPACITY = { cores: 2, callMs: 50, callsPerSecond: 40 }
+/** How long the calls pile up before the first transaction. */
+const FLOOD_SECONDS = 4
 /** The default of `--max-forwarded-calls`. */
 const FORWARDED_CALLS_MAX = 32
 
@@ -67,6 +69,8 @@ class PlayedNode {
   isSlow = false
   calls = 0
   callsMax = 0
+  /** The slow calls that have ended. */
+  served = 0
 
   readonly #geth: string
   readonly #cores = new Semaphore(CAPACITY.cores)
@@ -109,6 +113,7 @@ class PlayedNode {
     await sleep(CAPACITY.callMs)
     this.#cores.release()
     this.calls--
+    this.served++
   }
 }
 
@@ -215,17 +220,17 @@ test('a listed chain reaches a fork that is not listed', {
         }
       }, 50)
 
-      // Each round takes less time than the calls that are queued by then, so it cannot have waited behind them.
-      const roundsMs: number[] = []
+      // The node serves far fewer calls during a round than are queued by then, so it cannot have waited behind them.
+      const servedInRounds: number[] = []
       try {
-        await sleep(4_000)
+        await sleep(1_000 * FLOOD_SECONDS)
         for (let round = 0; round < 3; round++) {
-          const roundStartMs = performance.now()
+          const servedBefore = node.served
           const raw = await USER.sign({ to: TOKEN, gas: 100_000n })
           const hash = await result(url, 'eth_sendRawTransaction', [raw])
           await mine()
           assert.ok(await result(url, 'eth_getTransactionReceipt', [hash]), 'the transaction is in the block')
-          roundsMs.push(Math.round(performance.now() - roundStartMs))
+          servedInRounds.push(node.served - servedBefore)
         }
       } finally {
         clearInterval(timer)
@@ -234,9 +239,9 @@ test('a listed chain reaches a fork that is not listed', {
       }
 
       t.diagnostic(
-        `${sent.length} calls, at most ${node.callsMax} at the node; rounds of ${roundsMs.join(', ')} ms`,
+        `${sent.length} calls, at most ${node.callsMax} at the node; ${servedInRounds.join(', ')} during the rounds`,
       )
-      assert.ok(Math.max(...roundsMs) < scaled(4_000), `${roundsMs}`)
+      assert.ok(Math.max(...servedInRounds) < FLOOD_SECONDS * CAPACITY.callsPerSecond, `${servedInRounds}`)
       assert.ok(node.callsMax > CAPACITY.cores && node.callsMax <= FORWARDED_CALLS_MAX, `${node.callsMax}`)
       await waitFor('an idle node', WAIT_MS, () => node.calls === 0 || undefined)
       await mine()

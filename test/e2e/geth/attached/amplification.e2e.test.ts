@@ -8,7 +8,8 @@ import { dirname, join } from 'node:path'
 import test from 'node:test'
 import { type Hex, keccak256 } from 'viem'
 import { createPrng, type Prng } from '#base/lib/prng.ts'
-import { callOf, HOT_SLOTS, type KeyPattern } from '#test/bench/elastic/key-patterns.ts'
+import { UNPAID_ROUNDS } from '#replica/rpc/state-fetch/peer-supplier.ts'
+import { callOf, type KeyPattern } from '#test/bench/elastic/key-patterns.ts'
 import { DEVNET_CHAIN_ID } from '#test/e2e/geth/devnet.ts'
 import { Wallet } from '#test/e2e/geth/wallet.ts'
 import { type JsonRpcResponse, result } from '#test/support/json-rpc.ts'
@@ -80,12 +81,12 @@ test('Drover does not amplify load', needs('geth'), async (t) => {
       const gateway = await ready(await pool.gateway(['complete', 'on-demand']), rig)
       const calls = await sendCounted(gateway, drawRequests(prng, rig))
 
-      // A round of fetching costs a complete replica about as much as two short calls. A hot slot may take one.
+      // A round of fetching costs a complete replica about as much as two short calls. The promise exempts a budget of rounds.
       const served = await sumOf(complete, 'drover_replica_calls_total')
       const rounds = await sumOf(onDemand, 'drover_replica_state_peer_requests_total')
       inner.diagnostic(`${calls} calls became ${served} calls and ${rounds} fetches at the complete replica`)
       assert.ok(
-        rounds > 0 && served + 2 * (rounds - HOT_SLOTS) <= calls,
+        rounds > 0 && served + 2 * (rounds - UNPAID_ROUNDS.burst) <= calls,
         `${served} calls, ${rounds} fetches`,
       )
 
