@@ -182,6 +182,32 @@ test('a portable call that no node serves is retryable while its replica waits f
     }
 })
 
+test('a call that no node serves waits until its replica has the evidence, and reaches no node again', async () => {
+  const pruned: Node = (method) =>
+    method === 'eth_call'
+      ? { error: { code: -32000, message: 'historical state is not available' } }
+      : undefined
+  const confirmed = [
+    [OWN_TRACE, { kind: 'forward', reason: 'call_trace', blocks: [block(5)], otherwise: '{"error":{}}' }],
+    [rpc('eth_call', [{}, '0x5']), { kind: 'responded', json: '{"jsonrpc":"2.0","id":1,"result":"0x01"}' }],
+  ] as const
+
+  for (const reason of ['call_no_profile', 'call_unconfirmed'] as const)
+    for (const [call, item] of confirmed) {
+      await using stage = await open({ reason, node: pruned, error: retryError('call_unconfirmed') })
+      const received: number[] = []
+      stage.clock.after(200, () => received.push(stage.received.length))
+      stage.clock.after(1_000, () => {
+        received.push(stage.received.length)
+        for (const replica of stage.replicas)
+          replica.respond = async (_, { head }) => ({ batch: false, block: head.head, items: [item] })
+      })
+
+      assert.ok((await stage.post(call)).json.result, `${call.method} for ${reason}`)
+      assert.equal(received[1], received[0] ?? assert.fail())
+    }
+})
+
 test('a node that lacks an unbounded method says so, and one that ignores `limit` builds no struct logs', async () => {
   const node: Node = (method) =>
     ({

@@ -89,6 +89,7 @@ export function createReads(options: GatewaySettings, deps: Deps) {
       options,
       isLowOnMemory,
       metrics,
+      clock,
     }
 
     const reader = new InternalReader(sources)
