@@ -208,6 +208,13 @@ test('a call that no node serves waits until its replica has the evidence, and r
     }
 })
 
+test('the calls of a batch share one wait for evidence', async () => {
+  await using stage = await open({ reason: 'call_unconfirmed', error: retryError('call_unconfirmed') })
+  const { json, ms } = await stage.post(Array.from({ length: 48 }, (_, id) => ({ ...OWN_TRACE, id })))
+  assert.deepEqual(new Set(json.map(({ error }: { error: RpcError }) => error.code)), new Set([-32005]))
+  assert.ok(ms < 6_000, `${ms} ms`)
+})
+
 test('a node that lacks an unbounded method says so, and one that ignores `limit` builds no struct logs', async () => {
   const node: Node = (method) =>
     ({

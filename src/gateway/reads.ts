@@ -89,7 +89,6 @@ export function createReads(options: GatewaySettings, deps: Deps) {
       options,
       isLowOnMemory,
       metrics,
-      clock,
     }
 
     const reader = new InternalReader(sources)

@@ -38,7 +38,6 @@ import {
 } from '#gateway/routing/route-loop.ts'
 import type { Routed, Router } from '#gateway/routing/router.ts'
 import { firstBlockOf, mayHaveMore, oldestLogsAmong, storesMore } from '#gateway/routing/stored-data.ts'
-import type { Clock } from '#base/io/clock.ts'
 import type { MemoryGuard } from '#base/io/memory-guard.ts'
 import type { Link } from '#cluster/link/client.ts'
 import type { ClientStatus } from '#cluster/link/codec/master-status.ts'
@@ -104,9 +103,6 @@ const LATER_TIERS: Server<never> = {
   send: async () => ({ kind: 'answer' }),
 }
 
-/** The pauses before replicas are asked again for a call that only lacks evidence. Each exceeds their own backoff. */
-const EVIDENCE_PAUSES_MS = [250, 500, 1_000, 2_000]
-
 /** A replica's response object, or the response of a node, an upstream or the gateway. */
 export type Served = ResponseItem | ForwardResponse
 
@@ -127,7 +123,6 @@ export interface CallRouteDeps {
   readonly options: ForwardLists & { readonly requestTimeMaxMs: number }
   readonly isLowOnMemory: MemoryGuard['isLowOnMemory']
   readonly metrics: GatewayMetrics
-  readonly clock: Clock
 }
 
 export interface CallContext {
@@ -304,6 +299,12 @@ export class CallRoute {
     return this.lack === undefined ? this.#deps.standIn.mayLack('tx') : this.#replicaSources().length > 0
   }
 
+  /** Returns true if the nodes have refused the call or pruned its block, and a replica only waits for their confirmation. */
+  lacksOnlyEvidence(served: Served): boolean {
+    if (!isForLackOfEvidence(this.lack?.reason) || !isForwarded(served) || !served.isRetryable) return false
+    return this.#unboundedRefusal() !== undefined || isMissingData(bestReport(this.#attempts)?.errorKind)
+  }
+
   /** Returns the oldest block whose logs a replica near the head has. */
   oldestLogs(): number {
     // A replica is near if it can serve the head now (`holder`), or lags so little that calls wait for it, in
@@ -407,7 +408,6 @@ export class CallRoute {
 
     const reason = this.#context.differs ? 'differs' : this.#reason()
     const served = this.#conclude(await this.#run(others, forwarder.searchMs({ search })))
-    if (this.#lacksOnlyEvidence(served)) return (await this.#onceConfirmed({ params, search })) ?? served
     if (!isForwarded(served)) return served
 
     // Count the call as forwarded if it was sent to a node or an upstream, or could not do without one.
@@ -422,37 +422,6 @@ export class CallRoute {
     const searched = { ...this.searched, preconfirmations: this.#context.preconfirmations }
     if (isFound || this.#context.mayRevert) searched.chainFrom = Infinity
     return atServedHead(method, withinLogLimits(pinned, served, settings().logsMax), searched)
-  }
-
-  /** Returns true if the nodes have refused a call or pruned its block, and a replica only waits for their confirmation. */
-  #lacksOnlyEvidence(served: Served): boolean {
-    if (!isForLackOfEvidence(this.lack?.reason) || !isForwarded(served) || !served.isRetryable) return false
-    return this.#unboundedRefusal() !== undefined || isMissingData(bestReport(this.#attempts)?.errorKind)
-  }
-
-  /**
-   * Asks the replicas again until they have the evidence, which a busy node may take seconds to give. Returns undefined
-   * if they still lack it.
-   */
-  async #onceConfirmed(options: Parameters<CallRoute['fromAnySource']>[0]): Promise<Served | undefined> {
-    const { clock } = this.#deps
-    const { untilMs, caller } = this.#context.limits
-    this.forwardedFor = this.#reason()
-
-    for (const pauseMs of EVIDENCE_PAUSES_MS) {
-      if (caller.signal.aborted || clock.nowMs() + pauseMs >= untilMs) break
-      await clock.sleep(pauseMs)
-
-      const again = new CallRoute(this.call, { ...this.#context, item: undefined }, this.#deps)
-      const fromReplica = await again.fromReplicas()
-      if (fromReplica === undefined && isForLackOfEvidence(again.lack?.reason)) continue
-
-      const served = fromReplica ?? (await again.fromAnySource(options))
-      this.isStale = again.isStale
-      this.forwardedFor = again.forwardedFor ?? this.forwardedFor
-      return served
-    }
-    return undefined
   }
 
   /**

@@ -24,7 +24,8 @@ import { BatchRemainder } from './batch-remainder.ts'
 import { compose } from './composite-methods.ts'
 import { createFilterCallHandler } from '#gateway/filters/filter-methods.ts'
 import type { FilterService } from '#gateway/filters/filters.ts'
-import { CallRoute, type CallRouteDeps } from '#gateway/forward/call-route.ts'
+import { CallRoute, type CallRouteDeps, type Served } from '#gateway/forward/call-route.ts'
+import { EvidenceWait } from '#gateway/forward/evidence-wait.ts'
 import { type Call, type Calls, failure, type Settled } from '#gateway/calls/calls.ts'
 import { passOn, success } from '#gateway/forward/success.ts'
 import { asIfWarm, traceWithFetchedState } from '#gateway/forward/cold-calls.ts'
@@ -126,6 +127,7 @@ export class BatchExecution {
   /** The routes of the calls that the body's replica could not serve. Each is removed when its call is settled. */
   #referrals: Promise<Map<Call, CallRoute>> | undefined
   #remainder: BatchRemainder | undefined
+  #evidenceWait: EvidenceWait | undefined
   #rebinds = 0
 
   /** Whether a node (true) or an upstream has served a read. A response that `rebind` has discarded does not count. */
@@ -362,7 +364,7 @@ export class BatchExecution {
 
     this.#referrals ??= this.#rerouteTogether(routed)
     const referrals = await this.#referrals
-    const route = referrals.get(call) ?? this.#openRoute(call, routed, { item })
+    let route = referrals.get(call) ?? this.#openRoute(call, routed, { item })
     referrals.delete(call)
 
     // Try the other replicas first. If a replica lacked the state for a trace, ask one to fetch that state.
@@ -371,19 +373,21 @@ export class BatchExecution {
     const masters = sources.masters.current()
     const lists = [options, limits.caller.forwardLists ?? {}]
     const { logsMax } = sources.settings()
-    let served =
-      (await route.fromReplicas()) ??
-      (await traceWithFetchedState(route)) ??
-      (await compose(route, {
-        limits,
-        forwarder,
-        masters,
-        transactions,
-        lists,
-        logsMax,
-        preconfirmations,
-      })) ??
-      this.#noMaster()
+    const parts = { limits, forwarder, masters, transactions, lists, logsMax, preconfirmations }
+    const beyondReplicas = async (): Promise<Served> =>
+      (await traceWithFetchedState(route)) ?? (await compose(route, parts)) ?? this.#noMaster()
+    let served = (await route.fromReplicas()) ?? (await beyondReplicas())
+
+    // Start over once a replica has the node's confirmation of a call that no node serves without it.
+    if (route.lacksOnlyEvidence(served)) {
+      this.#evidenceWait ??= new EvidenceWait(clock)
+      const again = await this.#evidenceWait.reroute(() => this.#openRoute(call, routed, {}), limits)
+      if (again !== undefined) {
+        again.route.forwardedFor ??= route.forwardedFor
+        route = again.route
+        served = again.fromReplica ?? (await beyondReplicas())
+      }
+    }
 
     // If the call was forwarded for lack of state, make its response match what a replica with that state would return.
     if (isForwarded(served) && !devNodeOverride.isActive(call)) {
