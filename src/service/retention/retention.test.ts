@@ -86,15 +86,15 @@ test('the disk limits neither the block history of an older store, nor one that 
   assert.deepEqual((await start()).kept, { ...OLDER_DEFAULTS, backfills: true })
 })
 
-test('the start of a shortage of disk space outlasts a restart, and so does its end', async (t) => {
-  const { dataPath, start } = directory(t)
+test('the duration of a shortage of disk space outlasts a restart, but not a restore', async (t) => {
+  const { dataPath, start, restore } = directory(t)
   const restart = async () => recordedShortage({ dataPath, serve: 'all' }, (await start()).kept, silent)
 
-  for (const sinceMs of [1_800_000_000_000, undefined]) {
-    const shortage = await restart()
-    await shortage.set(sinceMs)
-    assert.equal((await restart()).sinceMs(), sinceMs)
-  }
+  await (await restart()).record(600_000)
+  assert.equal((await restart()).lastedMs, 600_000)
+
+  await restore()
+  assert.equal((await restart()).lastedMs, 0)
 })
 
 test('an absent option keeps what the store was last given', async (t) => {

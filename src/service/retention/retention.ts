@@ -42,8 +42,8 @@ export interface Retention {
   readonly backfills: boolean
   /** Set if `blockHistory` is a default that yields to the disk (disk-share.ts). The records of older stores lack it. */
   readonly fitsDisk?: true
-  /** Since when such a history has been larger than the free space, in Unix milliseconds. */
-  readonly shortSinceMs?: number | undefined
+  /** For how long such a history has been larger than the free space. */
+  readonly shortageMs?: number
   readonly trie: boolean
 }
 
@@ -122,10 +122,13 @@ export async function settleRetention(
  * @throws Fault disk/not-writable, disk/full, disk/failed
  */
 export async function recordRestoredRetention(dataPath: string, store: Store, log: Logger): Promise<void> {
-  if (readCheckedFile(join(dataPath, RETENTION_FILE), log) !== undefined) return
-
   const directory = { dataPath, serve: 'all' }
-  await writeRetention(directory, inferRetention(directory, store, { isNew: true }))
+  if (readCheckedFile(join(dataPath, RETENTION_FILE), log) === undefined)
+    return writeRetention(directory, inferRetention(directory, store, { isNew: true }))
+
+  // Begin the wait for space again, because the old store may take some of it until the operator deletes it.
+  const recorded = readRetention(directory, log)
+  if (recorded?.shortageMs) await writeRetention(directory, { ...recorded, shortageMs: 0 })
 }
 
 /** Reads the record. Returns undefined if it is missing, damaged, or was written for another kind of replica. */
@@ -143,18 +146,16 @@ export function writeRetention(directory: Directory, retention: Retention): Prom
   return createDisk(directory.dataPath, floorOf('metadata')).replace(RETENTION_FILE, encodeChecked(text))
 }
 
-/** Keeps the start of a shortage of disk space in the record. */
+/** Keeps the duration of a shortage of disk space in the record. */
 export function recordedShortage(directory: Directory, retention: Retention, log: Logger): Shortage {
-  let { shortSinceMs } = retention
   let written = Promise.resolve()
 
   return {
-    sinceMs: () => shortSinceMs,
-    set(sinceMs) {
-      shortSinceMs = sinceMs
+    lastedMs: retention.shortageMs ?? 0,
+    record(shortageMs) {
       written = written
-        .then(() => writeRetention(directory, { ...retention, shortSinceMs }))
-        .catch((error) => log.warn('cannot record when the disk became short of space', { error }))
+        .then(() => writeRetention(directory, { ...retention, shortageMs }))
+        .catch((error) => log.warn('cannot record for how long the disk has been short of space', { error }))
       return written
     },
   }

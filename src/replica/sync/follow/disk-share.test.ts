@@ -11,21 +11,23 @@ const MONTH = { kind: 'time', seconds: 30 * 86_400 } as const
 function volume(roomBytes: number, count: number) {
   const disk = { spareBytes: roomBytes }
   let nowMs = 0
-  const clock = { wallMs: () => nowMs }
+  const clock = { nowMs: () => nowMs }
   const stores = Array.from({ length: count }, () => {
     const sizes = { bytes: 0, fileBytes: 0 }
-    let sinceMs: number | undefined
+    let lastedMs = 0
     const start = () =>
       fitToDisk(MONTH, {
         clock,
         blockBytes: () => sizes.bytes,
         spareBytes: () => disk.spareBytes,
-        shortage: { sinceMs: () => sinceMs, set: async (ms) => void (sinceMs = ms) },
+        shortage: { lastedMs, record: async (ms) => void (lastedMs = ms) },
       })
     return Object.assign(sizes, { start, window: start() })
   })
 
+  /** Restarts the replicas after a day. */
   const restart = (): void => {
+    nowMs += 86_400_000
     for (const store of stores) store.window = store.start()
   }
 
@@ -97,7 +99,7 @@ test('fitToDisk neither ends nor repeats its wait at a restart', () => {
     restart()
     follow(1, 0.1)
   }
-  assert.deepEqual([sizes(), areLimited()], [[18], [true]])
+  assert.deepEqual([sizes(), areLimited()], [[19], [true]])
 })
 
 test('fitToDisk waits again for a shortage that follows one that has passed', () => {

@@ -6,8 +6,8 @@
  * for the state, the feed and the node. A history never shrinks because others fill the disk, as that would free no space.
  *
  * A history that has stopped deletes an old block for each new one, for good. So a shortage must last first, because a test
- * restore or the node's compaction can take the space for a while. Its start is stored, so that a restart neither ends the
- * wait nor begins it again.
+ * restore or the node's compaction can take the space for a while. Its duration is stored, so that a restart neither ends the
+ * wait nor begins it again. Only the time in which the replica runs counts.
  */
 import type { Clock } from '#base/io/clock.ts'
 import type { Horizon } from '#base/lib/options.ts'
@@ -17,24 +17,26 @@ import { LOW_DISK_BYTES_MIN } from './history-limit.ts'
 const RESUME_FACTOR = 1.1
 /** How long a history may be larger than the free space before it stops, as long as there is space at all. */
 const SHORTAGE_MS = 6 * 3_600_000
+/** How much a shortage grows before its duration is stored again. */
+const RECORD_EVERY_MS = 300_000
 
 /** The block history window at one moment. */
 export type FittedWindow = Horizon & { readonly isLimitedByDisk?: boolean }
 
 export interface DiskShareDeps {
-  readonly clock: Pick<Clock, 'wallMs'>
+  readonly clock: Pick<Clock, 'nowMs'>
   readonly blockBytes: () => number
   /** Returns the free space above `--min-free-disk`. */
   readonly spareBytes: () => number
   readonly shortage: Shortage
 }
 
-/** The stored time since which the history has been larger than the free space. */
+/** The stored time for which the history has been larger than the free space. */
 export interface Shortage {
-  /** Returns that time in Unix milliseconds, or undefined while there is room. */
-  sinceMs(): number | undefined
-  /** Takes effect at once, and resolves when the write has ended. It never rejects. */
-  set(sinceMs: number | undefined): Promise<void>
+  /** That time when the replica started. */
+  readonly lastedMs: number
+  /** Stores that time. It never rejects. */
+  record(lastedMs: number): Promise<void>
 }
 
 /** Returns a function that gives `window` with the size that the disk allows now. */
@@ -44,6 +46,7 @@ export function fitToDisk(
 ): () => FittedWindow {
   if (window.kind === 'all') return () => window
 
+  const measure = shortageTimer(shortage, clock)
   let stoppedAtBytes: number | undefined
 
   return () => {
@@ -51,13 +54,9 @@ export function fitToDisk(
     const bytes = blockBytes()
     if (stoppedAtBytes !== undefined && allowed > RESUME_FACTOR * stoppedAtBytes) stoppedAtBytes = undefined
 
-    const nowMs = clock.wallMs()
     const isShort = bytes > allowed || stoppedAtBytes !== undefined
-    const sinceMs = isShort ? (shortage.sinceMs() ?? nowMs) : undefined
-    if (sinceMs !== shortage.sinceMs()) void shortage.set(sinceMs)
-
-    const hasSpace = allowed > LOW_DISK_BYTES_MIN
-    if (sinceMs !== undefined && (!hasSpace || nowMs >= sinceMs + SHORTAGE_MS)) stoppedAtBytes ??= bytes
+    const mayWait = measure(isShort) < SHORTAGE_MS && allowed > LOW_DISK_BYTES_MIN
+    if (isShort && !mayWait) stoppedAtBytes ??= bytes
 
     // While it waits, the history has no limit in bytes.
     const limit = stoppedAtBytes ?? (bytes <= allowed ? allowed : undefined)
@@ -66,5 +65,23 @@ export function fitToDisk(
       ...(limit !== undefined && { bytes: limit }),
       isLimitedByDisk: stoppedAtBytes !== undefined,
     }
+  }
+}
+
+/** Returns a function that takes whether space is short now, and gives for how long it has been, up to `SHORTAGE_MS`. */
+function shortageTimer(shortage: Shortage, clock: DiskShareDeps['clock']): (isShort: boolean) => number {
+  let recordedMs = shortage.lastedMs
+  let sinceMs: number | undefined
+
+  return (isShort) => {
+    sinceMs = isShort ? (sinceMs ?? clock.nowMs() - recordedMs) : undefined
+    const lastedMs = sinceMs === undefined ? 0 : Math.min(SHORTAGE_MS, clock.nowMs() - sinceMs)
+
+    const roundedMs = lastedMs - (lastedMs % RECORD_EVERY_MS)
+    if (roundedMs > recordedMs || (!isShort && recordedMs > 0)) {
+      recordedMs = roundedMs
+      void shortage.record(recordedMs)
+    }
+    return lastedMs
   }
 }
