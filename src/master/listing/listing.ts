@@ -52,7 +52,8 @@ export class Listing {
 
     this.forks = forksOf(node)
     this.refusedAccounts = [...new Set(entries.flatMap(({ refusedAccounts }) => refusedAccounts))]
-    this.areForksVisible = reportsForks(node) && hasAllForksInConfig(node, entries)
+    const hasHiddenForks = entries.some((entry) => hidesForks(node, entry))
+    this.areForksVisible = reportsForks(node) && !hasHiddenForks && hasAllForksInConfig(node, entries)
     this.#entry = entryOf(node, entries)
   }
 
@@ -99,7 +100,16 @@ function entryOf(node: ReportedNode, entries: readonly KnownChain[]): KnownChain
   if (entry === undefined)
     return `this release knows ${first.name} only with ${entries.map(({ client }) => client).join(' or ')}`
 
-  return reportsForks(node) ? entry : 'the node serves neither eth_config nor its chain config'
+  if (!reportsForks(node)) return 'the node serves neither eth_config nor its chain config'
+  if (hidesForks(node, entry))
+    return 'the node does not serve eth_config, and its chain config lacks the newest forks'
+  return entry
+}
+
+/** Returns true if only a preset names the entry's forks, as on Base. The node's config would then lack a later one too. */
+function hidesForks({ config, ownConfig = {}, report }: ReportedNode, { forks }: KnownChain): boolean {
+  const namesFork = (json: JsonObject): boolean => forksIn(json).some(({ key }) => forks.includes(key))
+  return report === undefined && namesFork(config) && !namesFork(ownConfig)
 }
 
 function reportsForks({ ownConfig, report }: ReportedNode): boolean {
