@@ -39,3 +39,14 @@ test('levelsOf finds a slow leak of each resource', () => {
 test('levelsOf fails a run that ended early', () => {
   assert.equal(leaksIn(record().slice(0, -1)).length, 4)
 })
+
+test('levelsOf tells a slower machine from a dearer block, also if idle work adds to the cost', () => {
+  const withCost = (growth: number): Sample[] =>
+    record().map(({ block }, i) => {
+      const isLast = block > 0.75 * BLOCKS
+      const slowness = isLast || i % 5 === 0 ? 3 : 1
+      const cost = 10 * slowness ** 1.3 * (isLast ? growth : 1)
+      return { block, ownCpuMs: 3 * slowness, roles: { replica: { cost } } }
+    })
+  assert.deepEqual([leaksIn(withCost(1)), leaksIn(withCost(1.2))], [[], ['cost']])
+})

@@ -3,11 +3,17 @@
  *
  * A quarter is represented by its lower quartile. A leak raises that as much as the mean, but garbage, a segment that
  * awaits its trim and a busy moment of the machine do not.
+ *
+ * CPU time is compared only between moments at which the machine was equally fast. A shared machine's speed varies
+ * severalfold, and a block's cost more than that, because it includes the idle work of a longer time.
  */
 import { percentile } from '#test/bench/load.ts'
 
 /** The share by which the last quarter may exceed the third. */
 const GROWTH_MAX = { memory: 0.05, descriptors: 0.05, disk: 0.05, cost: 0.15 }
+/** How many samples of the third quarter stand for one speed of the machine. */
+const NEIGHBOURS = 5
+
 export type Resource = keyof typeof GROWTH_MAX
 
 export interface Sample {
@@ -31,21 +37,35 @@ export function levelsOf(samples: readonly Sample[], blocks: number): Level[] {
   const quarter = (n: number): Sample[] =>
     samples.filter(({ block }) => Math.ceil((4 * block) / blocks) === n)
   const isComplete = samples.at(-1)?.block === blocks
-  const usualOwnMs = percentile(
-    samples.map(({ ownCpuMs }) => ownCpuMs),
-    0.5,
-  )
 
   return Object.entries(samples[0]?.roles ?? {}).flatMap(([role, used]) =>
     (Object.keys(used) as Resource[]).map((resource) => {
-      const valueOf = ({ roles, ownCpuMs }: Sample): number =>
-        (roles[role]?.[resource] ?? Number.NaN) * (resource === 'cost' ? usualOwnMs / ownCpuMs : 1)
+      const valueOf = ({ roles }: Sample): number => roles[role]?.[resource] ?? Number.NaN
       const third = percentile(quarter(3).map(valueOf), 0.25)
-      const last = percentile(quarter(4).map(valueOf), 0.25)
+      const last =
+        resource === 'cost'
+          ? third * costGrowth(quarter(3), quarter(4), valueOf)
+          : percentile(quarter(4).map(valueOf), 0.25)
       const isLevel = isComplete && last <= (1 + GROWTH_MAX[resource]) * third
       return { role, resource, third, last, isLevel }
     }),
   )
+}
+
+/** Returns the median factor by which a later sample costs more than the earlier ones that are nearest in speed. */
+function costGrowth(
+  earlier: readonly Sample[],
+  later: readonly Sample[],
+  costOf: (sample: Sample) => number,
+): number {
+  const relativeCost = (sample: Sample): number => costOf(sample) / sample.ownCpuMs
+
+  const factors = later.map((sample) => {
+    const distance = ({ ownCpuMs }: Sample): number => Math.abs(ownCpuMs - sample.ownCpuMs)
+    const nearest = earlier.toSorted((a, b) => distance(a) - distance(b)).slice(0, NEIGHBOURS)
+    return relativeCost(sample) / percentile(nearest.map(relativeCost), 0.5)
+  })
+  return percentile(factors, 0.5)
 }
 
 export function describeLevel({ role, resource, third, last }: Level): string {
