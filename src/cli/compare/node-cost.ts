@@ -8,7 +8,7 @@ import { processUsage } from '#base/io/node/process/usage.ts'
 
 /** With less CPU time, the import of one block could be most of it. */
 const CPU_SECONDS_MIN = 1
-/** The node's other work is measured for as long as the replay took, but at most for two blocks of mainnet. */
+/** Other work is measured for as long as the replay took, but at most for two blocks of mainnet. */
 const IDLE_MS_MAX = 24_000
 /** The largest share of the traffic, by the node's time, that the gateway may have forwarded too. */
 const FORWARDED_SHARE_MAX = 0.25
@@ -52,10 +52,15 @@ export function watchNode(url: string): (replay: Replay) => Promise<NodeCost> {
     if (obstacle !== undefined) return unknown(obstacle)
 
     const endIdle = startPeriod(pid)
-    await sleep(Math.min(IDLE_MS_MAX, 1_000 * busy.seconds))
+    await waitIdle(busy.seconds)
     const idle = endIdle()
     return idle ? nodeCostOf(replay, { process, busy, idle }) : unknown('the node has stopped')
   }
+}
+
+/** Waits while the work that a process does without the replay is measured. */
+export function waitIdle(replaySeconds: number): Promise<void> {
+  return sleep(Math.min(IDLE_MS_MAX, 1_000 * replaySeconds))
 }
 
 /** Scales the CPU time that the replay has added to the node's other work. */

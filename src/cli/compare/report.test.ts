@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import * as fc from 'fast-check'
-import type { ClusterReports } from '#cluster/status/reports/member-report.ts'
 import type { Verdict } from '#ethereum/rpc/compare/judge.ts'
 import { type CallSource, formatSources, parseSources } from '#ethereum/rpc/compare/sources.ts'
 import { FORWARD_REASONS } from '#ethereum/rpc/methods/forward-reasons.ts'
 import { Coverage } from './coverage.ts'
-import { coresAt, Offload } from './forecast.ts'
+import { Offload } from './forecast.ts'
+import { coresAt, type Reading } from './member-cost.ts'
 import { outcomeOf, sourcesIn } from './outcome.ts'
 import { renderRun, verdictOf } from './report.ts'
 import type { Run } from './run.ts'
@@ -138,8 +138,9 @@ test("Offload weighs forwarded calls by the node's time for them", () => {
   assert.equal(offload.forwardedShare(), 0.25)
 })
 
-test('coresAt scales the CPU time of each role to the rate, and only if it has measured all of it', () => {
-  const reportsOf = (cpuSeconds: Readonly<Record<string, number>>): ClusterReports => ({
+test('coresAt scales only the CPU time that the replay has added, and only if it has measured all of it', () => {
+  const reportsOf = (cpuSeconds: Readonly<Record<string, number>>, atSeconds = 20): Reading => ({
+    atSeconds,
     reports: Object.entries(cpuSeconds).map(([name, seconds]) => ({
       name,
       address: name,
@@ -152,23 +153,23 @@ test('coresAt scales the CPU time of each role to the rate, and only if it has m
     unheard: [],
   })
   const replay = { requests: 1_000, rate: 500 }
-  const before = reportsOf({ gateway: 10, 'replica a': 20, 'replica b': 30, master: 1 })
-  const after = reportsOf({ gateway: 11, 'replica a': 22, 'replica b': 34, master: 99 })
-  assert.deepEqual(coresAt(replay, before, after), {
+  const start = reportsOf({ gateway: 10, 'replica a': 20, 'replica b': 30, master: 1 }, 0)
+  const end = reportsOf({ gateway: 11, 'replica a': 22, 'replica b': 34, master: 99 }, 8)
+  const later = reportsOf({ gateway: 11, 'replica a': 23, 'replica b': 35, master: 99 }, 12)
+  assert.deepEqual(coresAt(replay, { start, end, later }), {
     kind: 'measured',
     rate: 500,
     gateways: 0.5,
-    replicas: 3,
+    replicas: 1.5,
   })
 
   const unusable = [
-    undefined,
     reportsOf({ gateway: 11, 'replica a': 22 }),
     reportsOf({ gateway: 11, 'replica a': 22, 'replica c': 34 }),
     reportsOf({ gateway: 11, 'replica a': 52, 'replica b': 1 }),
   ]
-  for (const reports of unusable) assert.equal(coresAt(replay, before, reports).kind, 'unknown')
-  assert.equal(coresAt({ ...replay, requests: 10 }, before, after).kind, 'unknown')
+  for (const reports of unusable)
+    assert.equal(coresAt(replay, { start, end, later: reports }).kind, 'unknown')
 })
 
 test('parseSources returns what formatSources has listed, and a truncated header misattributes no call', async () => {

@@ -3,7 +3,8 @@
  * forecast of how much of the replayed traffic needs no node, and of the cores that it takes.
  */
 import { formatColumns } from '#service/options/format.ts'
-import type { Cores, Forecast } from './forecast.ts'
+import type { Forecast } from './forecast.ts'
+import type { Cores } from './member-cost.ts'
 import type { NodeCost } from './node-cost.ts'
 import { limitReasons, type ReasonCount } from './reasons.ts'
 import type { Run } from './run.ts'

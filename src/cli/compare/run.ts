@@ -11,7 +11,8 @@ import { readCapturedRequests } from './captured-requests.ts'
 import { Comparison, type Observer, type Pair } from './comparison.ts'
 import { Coverage } from './coverage.ts'
 import { Endpoint } from './endpoint.ts'
-import { coresAt, fetchCpuTimes, type Forecast, Offload } from './forecast.ts'
+import { type Forecast, Offload } from './forecast.ts'
+import { watchMembers } from './member-cost.ts'
 import { generateCalls, generateRequests, sampleBlocks } from './generated-requests.ts'
 import { CLIENT_FAILED } from '#ethereum/rpc/compare/judge.ts'
 import { watchNode } from './node-cost.ts'
@@ -206,17 +207,17 @@ export async function runComparison(values: Values): Promise<Run> {
     if (untrustedRules) source = withProbes(source)
 
     // Send the requests. For a forecast, read the CPU times of the members and the node before and afterwards.
-    const cpuBefore = offload && (await fetchCpuTimes(httpUrl))
+    const measureMembers = offload && (await watchMembers(httpUrl))
     const measureNode = offload && watchNode(values.clientUrl)
     await Promise.all(pairs.map(work))
-    const nodeCost = offload && measureNode?.({ requests, rate, forwardedShare: offload.forwardedShare() })
-    const cpuAfter = cpuBefore && (await fetchCpuTimes(httpUrl))
-    const forecast = offload &&
-      nodeCost && {
-        ...offload.summary(),
-        cores: coresAt({ requests, rate }, cpuBefore, cpuAfter),
-        node: await nodeCost,
-      }
+
+    // Forecast nothing if the file had no request, so that the note on its lines stands out.
+    let forecast: Forecast | undefined
+    if (offload && measureMembers && measureNode && requests > 0) {
+      const replay = { requests, rate, forwardedShare: offload.forwardedShare() }
+      const [node, cores] = await Promise.all([measureNode(replay), measureMembers(replay)])
+      forecast = { ...offload.summary(), cores, node }
+    }
 
     if (invalid.count > 0)
       notes.push(
