@@ -136,7 +136,7 @@ export const PROBLEMS = {
   clientDown: ({ head, rejected }) => ({
     title: 'Node is down',
     effect: `Reads are served at ${head}. No new blocks arrive. ${rejected}`,
-    advice: 'Restart the node. The masters resume automatically.',
+    advice: 'Check the node, and restart it if it stays down. The masters resume automatically.',
   }),
   chainStalled: ({ head }) => ({
     title: 'Chain stalled',

@@ -146,7 +146,7 @@ const CASES: readonly (readonly [string, VerdictInput, string])[] = [
   [
     'a node that is down',
     cluster({ client: down() }, NO_SENDS),
-    'critical: Node is down. Reads are served at block 5,166. No new blocks arrive. Transactions are rejected. → Restart the node. The masters resume automatically.',
+    'critical: Node is down. Reads are served at block 5,166. No new blocks arrive. Transactions are rejected. → Check the node, and restart it if it stays down. The masters resume automatically.',
   ],
   [
     'a chain without new blocks',
@@ -156,7 +156,7 @@ const CASES: readonly (readonly [string, VerdictInput, string])[] = [
   [
     'a node that is down while replicas have partial state',
     cluster({ client: down() }, { ...ATTACHED, ...NO_SENDS }),
-    'critical: Node is down. Reads are served at block 5,166. No new blocks arrive. Transactions are rejected, and so are reads that need the node. → Restart the node. The masters resume automatically.',
+    'critical: Node is down. Reads are served at block 5,166. No new blocks arrive. Transactions are rejected, and so are reads that need the node. → Check the node, and restart it if it stays down. The masters resume automatically.',
   ],
   [
     'an attached cluster without masters',
