@@ -7,9 +7,10 @@ import { result } from './json-rpc.ts'
 
 const VARIABLE = 'DROVER_TEST_KNOWN_CHAINS'
 
-/** Returns an entry that this release ships. */
-export function shippedEntry(name: string): KnownChain {
-  return KNOWN_CHAINS.find((entry) => entry.name === name) ?? assert.fail(`no entry is named ${name}`)
+/** Returns an entry that this release ships, by default the chain's first. */
+export function shippedEntry(name: string, client?: string): KnownChain {
+  const entry = KNOWN_CHAINS.find((one) => one.name === name && one.client === (client ?? one.client))
+  return entry ?? assert.fail(`no entry is named ${name}`)
 }
 
 /**

@@ -34,6 +34,8 @@ export const GETH = process.env['GETH'] ?? join(root, '.peers', 'bin', 'geth')
 export const OLD_GETH = process.env['OLD_GETH'] ?? join(root, '.peers', 'old', 'geth')
 /** A reth binary. No registry has one, so most tests that can use it fall back to a stand-in (docs/internals/testing.md). */
 export const RETH = process.env['DROVER_RETH'] ? resolve(process.env['DROVER_RETH']) : undefined
+/** A binary of op-reth. */
+export const OP_RETH = process.env['OP_RETH'] ? resolve(process.env['OP_RETH']) : undefined
 /** A binary of Base's node, `base-reth-node`. */
 export const BASE_RETH = process.env['BASE_RETH'] ? resolve(process.env['BASE_RETH']) : undefined
 /** A binary of Polygon's node. */
@@ -126,6 +128,10 @@ const PEERS = {
   'base-binary': {
     remedy: "BASE_RETH does not name a binary of Base's node: see docs/internals/testing.md",
     isInstalled: () => BASE_RETH !== undefined && existsSync(BASE_RETH),
+  },
+  'op-reth-binary': {
+    remedy: 'OP_RETH does not name an op-reth binary: see docs/internals/testing.md',
+    isInstalled: () => OP_RETH !== undefined && existsSync(OP_RETH),
   },
   'bsc-jenner': {
     remedy: 'BSC does not name a binary of BSC 1.8.3 or later: see docs/internals/testing.md',

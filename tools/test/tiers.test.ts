@@ -54,9 +54,9 @@ test('no test is skipped in both jobs for a peer that a registry offers', () => 
     const installed = LONG_FILES.includes(file) || WEEKLY_FILES.includes(file) ? atNight : inCi
     return peersOf(file).flatMap((peer) => (installed.includes(peer) ? [] : `${file}: ${peer}`))
   })
-  // No registry has reth, Base's node, bor, or a BSC with Jenner.
+  // No registry has reth, op-reth, Base's node, bor, or a BSC with Jenner.
   assert.deepEqual(
-    skipped.filter((line) => !/: ((reth|base|bor)-binary|bsc-jenner)$/.test(line)),
+    skipped.filter((line) => !/: ((reth|op-reth|base|bor)-binary|bsc-jenner)$/.test(line)),
     [],
   )
   assert.deepEqual(peersOf('test/e2e/snapshot/storage.test.ts'), ['s3'])

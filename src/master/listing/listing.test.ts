@@ -45,6 +45,11 @@ test('Listing lists a node whose chain, software and active forks are in an entr
 for (const [what, node, objection] of [
   ['another chain ID', { chainId: 8n }, /does not know the chain/],
   ['another genesis', { genesis: { hash: '0x08', timestamp: 0 } }, /does not know the chain/],
+  [
+    'a config that lacks the forks of its preset',
+    { ownConfig: { chainId: 7 }, config: CONFIG },
+    /does not serve eth_config/,
+  ],
   ['another execution client', { version: 'reth/v2.5.1' }, /only with geth/],
   ['a name that only begins alike', { version: 'Gethx/v1' }, /only with geth/],
   ['no version', { version: undefined }, /only with geth/],
@@ -108,17 +113,26 @@ test('Listing counts forks as visible only on chains that are known to schedule 
   assert.equal(unlisted(CONFIG), false)
 })
 
-test('the shipped table lists OP Mainnet at Jovian and not at Karst, and no preset of Ethereum', () => {
-  const objection = (name: string, timestamp: number) => {
+test('the shipped table lists OP Mainnet from Karst on only with op-reth, and no preset of Ethereum', () => {
+  const objection = (name: string, timestamp: number, version = NODE.version) => {
     const config = presetConfig(name)
     const genesis = { hash: presetGenesisHash(name) as string, timestamp: 0 }
-    const node = { ...NODE, chainId: BigInt(config['chainId'] as number), genesis, config, ownConfig: config }
+    const node = {
+      ...NODE,
+      chainId: BigInt(config['chainId'] as number),
+      genesis,
+      version,
+      config,
+      ownConfig: config,
+    }
     return new Listing(node, KNOWN_CHAINS).objection({ number: 150_000_000, timestamp })
   }
   const karstTime = presetConfig('op-mainnet')['karstTime'] as number
 
   assert.equal(objection('op-mainnet', karstTime - 1), undefined)
   assert.match(objection('op-mainnet', karstTime) ?? '', /does not know the fork/)
+  for (const timestamp of [karstTime, presetConfig('op-mainnet')['lagoonTime'] as number])
+    assert.equal(objection('op-mainnet', timestamp, 'op-reth/v2.12.0'), undefined)
   assert.match(objection('mainnet', karstTime) ?? '', /does not know the chain/)
 })
 

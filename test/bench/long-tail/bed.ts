@@ -6,7 +6,7 @@ import type { KnownChain } from '#ethereum/chain/fork/known-chains.ts'
 import type { Hex } from '#base/lib/bytes.ts'
 import { FULL_SPEED } from '#test/bench/workload/deployment.ts'
 import { startBsc } from '#test/e2e/chains/bsc-devnet.ts'
-import { BaseDevnet, BLOCK_MS } from '#test/e2e/execution-clients/base-devnet.ts'
+import { BLOCK_MS, startBase } from '#test/e2e/execution-clients/base-devnet.ts'
 import { SYNC_PROGRESS_METRIC } from '#test/e2e/geth/attached/pool.ts'
 import { type Alloc, Devnet, DEVNET_CHAIN_ID } from '#test/e2e/geth/devnet.ts'
 import { fund, Wallet } from '#test/e2e/geth/wallet.ts'
@@ -98,7 +98,7 @@ export async function startBaseNode(
   stack: AsyncDisposableStack,
 ): Promise<ModelNode & { readonly pid: number; readonly blockMs: number; head(): number }> {
   const trader = new Wallet(TRADER)
-  const net = await BaseDevnet.start(stack, { ...alloc, ...fund(trader) })
+  const net = await startBase(stack, { ...alloc, ...fund(trader) })
   net.finalityDepth = BASE_BLOCKS.finality
   while (net.head.number < BASE_BLOCKS.beforeAttaching) await net.produce()
 

@@ -18,11 +18,12 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
-import { BaseDevnet } from './base-devnet.ts'
+import { startBase } from './base-devnet.ts'
 import { BaseRecorder, compress } from './base-recorder.ts'
 import { MISSED_BLOCKS, RECORDED_DATABASE, RECORDED_EXCHANGES } from './base-replay.ts'
 import { BLOCKS_BEFORE_EVEREST, playTraffic, TRAFFIC_ALLOC } from './base-traffic.ts'
 import { runDoctor } from './refusal.ts'
+import type { RollupDevnet } from './rollup-devnet.ts'
 
 const WAIT_MS = 60_000
 /** The node writes its database once it has more than so many blocks in memory. */
@@ -41,7 +42,7 @@ test("a cluster on default settings follows Base's node", {
   timeout: scaled(600_000),
 }, async (t) => {
   await using stack = new AsyncDisposableStack()
-  const net = await BaseDevnet.start(stack, allocWith(2_000), TRAFFIC_BLOCK + BLOCKS_BEFORE_EVEREST + 1)
+  const net = await startBase(stack, allocWith(2_000), TRAFFIC_BLOCK + BLOCKS_BEFORE_EVEREST + 1)
   net.finalityDepth = 10
   const client = `ipc:${net.node.ipc}`
   t.diagnostic(String(await net.node.rpc('web3_clientVersion')))
@@ -160,7 +161,7 @@ test("records Base's node", {
   timeout: scaled(300_000),
 }, async () => {
   await using stack = new AsyncDisposableStack()
-  const net = await BaseDevnet.start(stack, allocWith(20), BLOCKS_BEFORE_EVEREST + 1)
+  const net = await startBase(stack, allocWith(20), BLOCKS_BEFORE_EVEREST + 1)
   const recorder = await BaseRecorder.start(stack, net)
   const proxy = stack.adopt(await recorder.listen(), (one) => one.stop())
 
@@ -198,7 +199,7 @@ function allocWith(count: number): Alloc {
 
 async function attach(
   stack: AsyncDisposableStack,
-  net: BaseDevnet,
+  net: RollupDevnet,
   options: { readonly client: string; readonly more?: readonly string[] },
 ): Promise<AttachedCluster> {
   const isRight = (url: string) => isAtHead(url, net)
@@ -207,7 +208,7 @@ async function attach(
   return cluster
 }
 
-async function untilServed({ url, process }: AttachedCluster, net: BaseDevnet): Promise<void> {
+async function untilServed({ url, process }: AttachedCluster, net: RollupDevnet): Promise<void> {
   const probe = async () => (await isAtHead(url, net)) || undefined
   await waitFor(`block ${net.head.number}`, WAIT_MS, probe).catch((cause: unknown) => {
     throw new Error(process.log.slice(-4_000), { cause })
@@ -215,7 +216,7 @@ async function untilServed({ url, process }: AttachedCluster, net: BaseDevnet): 
 }
 
 /** Returns whether the gateway serves the node's head, and every replica has it. */
-async function isAtHead(url: string, { head }: BaseDevnet): Promise<boolean> {
+async function isAtHead(url: string, { head }: RollupDevnet): Promise<boolean> {
   const latest = (await result(url, 'eth_getBlockByNumber', ['latest', false])) as { hash: string }
   const { replicas } = await fetchStatus(url)
   return latest.hash === head.hash && replicas.length > 0 && replicas.every((one) => one.head === head.number)

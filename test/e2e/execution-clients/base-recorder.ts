@@ -6,7 +6,7 @@ import type { Json } from '#test/e2e/geth/node.ts'
 import { type Call, type Reply, type RpcServer, startRpcServer } from '#test/support/rpc-server.ts'
 import { socketRequest } from '#test/support/socket-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
-import type { BaseDevnet } from './base-devnet.ts'
+import type { RollupDevnet } from './rollup-devnet.ts'
 import { BY_BLOCK, type Line, Subscribers, SUBSCRIPTIONS } from './base-replay.ts'
 
 const WAIT_MS = 60_000
@@ -20,7 +20,7 @@ const CALLS_OF_BLOCK = [
 ]
 
 export class BaseRecorder {
-  readonly #net: BaseDevnet
+  readonly #net: RollupDevnet
   readonly #lines: Line[] = []
   readonly #subscribers = new Subscribers()
   /** The notifications since the last step. */
@@ -28,7 +28,7 @@ export class BaseRecorder {
   #step = 0
 
   /** Subscribes at a node that has only its genesis. */
-  static async start(stack: AsyncDisposableStack, net: BaseDevnet): Promise<BaseRecorder> {
+  static async start(stack: AsyncDisposableStack, net: RollupDevnet): Promise<BaseRecorder> {
     const recorder = new BaseRecorder(net)
     for (const [subscription, { call }] of Object.entries(SUBSCRIPTIONS)) {
       const limits = { timeoutMs: WAIT_MS, messageBytesMax: 2 ** 26 }
@@ -50,7 +50,7 @@ export class BaseRecorder {
     return recorder
   }
 
-  private constructor(net: BaseDevnet) {
+  private constructor(net: RollupDevnet) {
     this.#net = net
   }
 

@@ -3,7 +3,7 @@ import { concat, keccak256, toRlp } from 'viem'
 import { rlpNumber } from '#test/e2e/chains/op-traffic.ts'
 import { type Alloc, DEVNET_CHAIN_ID, type Hex } from '#test/e2e/geth/devnet.ts'
 import { callData, contract, fund, Wallet } from '#test/e2e/geth/wallet.ts'
-import type { BaseBlock, BaseDevnet } from './base-devnet.ts'
+import type { RollupBlock, RollupDevnet } from './rollup-devnet.ts'
 
 const TOKEN: Hex = `0x${'a1'.repeat(20)}`
 const NOBODY: Hex = `0x${'00'.repeat(20)}`
@@ -20,7 +20,7 @@ export const TRAFFIC_ALLOC: Alloc = {
 }
 
 /** Builds the blocks, and yields each new head. The node reports each of them in a notification of its own. */
-export async function* playTraffic(net: BaseDevnet): AsyncGenerator<BaseBlock> {
+export async function* playTraffic(net: RollupDevnet): AsyncGenerator<RollupBlock> {
   const sender = new Wallet('sender')
   const authority = new Wallet('authority')
   const mint = (to: Hex, amount: bigint) => callData('Token', 'mint', [to, amount])

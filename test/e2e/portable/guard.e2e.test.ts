@@ -13,7 +13,8 @@ import { startBor } from '#test/e2e/chains/bor-devnet.ts'
 import { startBsc } from '#test/e2e/chains/bsc-devnet.ts'
 import { startCoreth } from '#test/e2e/chains/coreth.ts'
 import { OpDevnet } from '#test/e2e/chains/op-devnet.ts'
-import { BaseDevnet } from '#test/e2e/execution-clients/base-devnet.ts'
+import { startBase } from '#test/e2e/execution-clients/base-devnet.ts'
+import { startOpReth } from '#test/e2e/execution-clients/op-reth-devnet.ts'
 import { type Alloc, DEVNET_CHAIN_ID } from '#test/e2e/geth/devnet.ts'
 import { fund } from '#test/e2e/geth/wallet.ts'
 import { result, rpcCall } from '#test/support/json-rpc.ts'
@@ -39,6 +40,15 @@ interface Client {
 }
 
 const allocOf = (genesisFile: string): Alloc => JSON.parse(readFileSync(genesisFile, 'utf8')).alloc
+
+const opReth = (lagoonBlock?: number): Client => ({
+  peer: 'op-reth-binary',
+  needed: ['call_no_code'],
+  async start(alloc, stack) {
+    const { node, genesis } = await startOpReth(stack, alloc, lagoonBlock)
+    return { http: node.http, ipc: node.ipc, alloc: genesis['alloc'] as Alloc }
+  },
+})
 
 const CLIENTS: Readonly<Record<RecordedNode | 'coreth' | 'op-geth', Client>> = {
   coreth: {
@@ -68,10 +78,12 @@ const CLIENTS: Readonly<Record<RecordedNode | 'coreth' | 'op-geth', Client>> = {
     peer: 'base-binary',
     needed: ['call_no_code'],
     async start(alloc, stack) {
-      const { node, genesis } = await BaseDevnet.start(stack, alloc)
+      const { node, genesis } = await startBase(stack, alloc)
       return { http: node.http, ipc: node.ipc, alloc: genesis['alloc'] as Alloc }
     },
   },
+  'op-reth-karst': opReth(),
+  'op-reth-lagoon': opReth(0),
   bor: {
     peer: 'bor-binary',
     needed: ['call_opcode', 'call_halt'],
@@ -142,7 +154,7 @@ async function guardedNode(
   return {
     request: async (method, params) => outcomeOf(await rpcCall(http, method, params)),
     alloc,
-    refusedAccounts: name === 'bsc' ? shippedEntry(RECORDED_CHAINS.bsc).refusedAccounts : [],
+    refusedAccounts: name === 'bsc' ? shippedEntry(...RECORDED_CHAINS.bsc).refusedAccounts : [],
   }
 }
 

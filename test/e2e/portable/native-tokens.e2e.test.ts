@@ -13,7 +13,7 @@ import { createClock } from '#base/io/node/clock/clock.ts'
 import type { Hex } from '#base/lib/bytes.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
 import { startBsc } from '#test/e2e/chains/bsc-devnet.ts'
-import { BaseDevnet } from '#test/e2e/execution-clients/base-devnet.ts'
+import { startBase } from '#test/e2e/execution-clients/base-devnet.ts'
 import { compress } from '#test/e2e/execution-clients/base-recorder.ts'
 import type { Alloc } from '#test/e2e/geth/devnet.ts'
 import { fund, Wallet } from '#test/e2e/geth/wallet.ts'
@@ -58,7 +58,7 @@ test("replicas serve the reads of B20 tokens as Base's node does, until Everest 
 }, async () => {
   await using stack = new AsyncDisposableStack()
   const { alloc, transactions, tokens } = await planTokens('B20')
-  const net = await BaseDevnet.start(stack, alloc, EVEREST_BLOCK)
+  const net = await startBase(stack, alloc, EVEREST_BLOCK)
   await net.produce(transactions)
   await checkReads('B20', net.node.http, tokens)
 

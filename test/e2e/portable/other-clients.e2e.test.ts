@@ -10,7 +10,8 @@ import { holder, type World } from '#test/bench/workload/world.ts'
 import { BOR_TIP, startBor } from '#test/e2e/chains/bor-devnet.ts'
 import { startBsc } from '#test/e2e/chains/bsc-devnet.ts'
 import { OpDevnet } from '#test/e2e/chains/op-devnet.ts'
-import { BaseDevnet } from '#test/e2e/execution-clients/base-devnet.ts'
+import { startBase } from '#test/e2e/execution-clients/base-devnet.ts'
+import { startOpReth } from '#test/e2e/execution-clients/op-reth-devnet.ts'
 import { type Hex, toHex } from '#test/e2e/geth/devnet.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { shippedEntry } from '#test/support/known-chain.ts'
@@ -65,9 +66,25 @@ test("calls equal those of Base's node, and the mix stays off the node", {
 }, async (t) => {
   const { alloc, world } = await openBed()
   await using stack = new AsyncDisposableStack()
-  const net = await BaseDevnet.start(stack, alloc)
+  const net = await startBase(stack, alloc)
   const { ipc, http, settings } = net.node
   const entry = shippedEntry('Base')
+  const endpoints = await attach(
+    { client: `ipc:${ipc}`, http, genesisFile: settings.genesisFile, rules: 'unknown', entry },
+    stack,
+  )
+  await checkCalls(t, endpoints, { world, mine: (transaction) => net.produce([transaction]) })
+})
+
+test('calls equal those of op-reth at Lagoon, and the mix stays off the node', {
+  ...needs('geth', 'op-reth-binary'),
+  timeout,
+}, async (t) => {
+  const { alloc, world } = await openBed()
+  await using stack = new AsyncDisposableStack()
+  const net = await startOpReth(stack, alloc, 0)
+  const { ipc, http, settings } = net.node
+  const entry = shippedEntry('OP Mainnet', 'op-reth')
   const endpoints = await attach(
     { client: `ipc:${ipc}`, http, genesisFile: settings.genesisFile, rules: 'unknown', entry },
     stack,

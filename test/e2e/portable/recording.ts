@@ -11,7 +11,13 @@ import type { Call } from './bed.ts'
 import type { GuardRun, Request } from './guard-run.ts'
 
 /** The entry in the table of known chains for which each recording is the evidence. */
-export const RECORDED_CHAINS = { base: 'Base', bsc: 'BNB Smart Chain', bor: 'Polygon PoS' } as const
+export const RECORDED_CHAINS = {
+  base: ['Base'],
+  bsc: ['BNB Smart Chain'],
+  bor: ['Polygon PoS'],
+  'op-reth-karst': ['OP Mainnet', 'op-reth'],
+  'op-reth-lagoon': ['OP Mainnet', 'op-reth'],
+} as const satisfies Record<string, readonly [name: string, client?: string]>
 
 export type RecordedNode = keyof typeof RECORDED_CHAINS
 

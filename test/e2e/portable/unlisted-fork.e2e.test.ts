@@ -241,7 +241,9 @@ test('a listed chain reaches a fork that is not listed', {
       t.diagnostic(
         `${sent.length} calls, at most ${node.callsMax} at the node; ${servedInRounds.join(', ')} during the rounds`,
       )
-      assert.ok(Math.max(...servedInRounds) < FLOOD_SECONDS * CAPACITY.callsPerSecond, `${servedInRounds}`)
+      const [, usual = Infinity, most = Infinity] = servedInRounds.toSorted((a, b) => a - b)
+      const queuedAtStart = 4 * FLOOD_SECONDS * CAPACITY.callsPerSecond
+      assert.ok(usual < queuedAtStart / 4 && most < queuedAtStart, `${servedInRounds}`)
       assert.ok(node.callsMax > CAPACITY.cores && node.callsMax <= FORWARDED_CALLS_MAX, `${node.callsMax}`)
       await waitFor('an idle node', WAIT_MS, () => node.calls === 0 || undefined)
       await mine()

@@ -113,7 +113,8 @@ test('a default window stops growing at the free space of its disk, and reports 
   const SCALE = 1e6
   const spareBytes = 0.5 * SCALE * store.blockBytes()
   const blockBytes = (): number => SCALE * store.blockBytes()
-  const blockWindow = fitToDisk(horizon('30d'), { clock, blockBytes, spareBytes: () => spareBytes })
+  const shortage = { lastedMs: 86_400_000, record: async () => {} }
+  const blockWindow = fitToDisk(horizon('30d'), { clock, blockBytes, spareBytes: () => spareBytes, shortage })
   const stoppedAt = blockWindow()
   follow(1_500, 'all')
 

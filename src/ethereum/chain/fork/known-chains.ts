@@ -70,6 +70,15 @@ const OP_GETH: typeof BSC = {
   hasAllForksInConfig: true,
 }
 
+/** Read and run with op-reth 2.12.0. Lagoon refunds gas after a block's transactions have run, which no call can see. */
+const OP_RETH: typeof BSC = {
+  client: 'op-reth',
+  forks: byTime('karst lagoon'),
+  otherForks: [...UP_TO_ISTHMUS, ...byTime('jovian osaka')],
+  refusedAccounts: [],
+  hasAllForksInConfig: true,
+}
+
 /**
  * Read and run with base/base 7f94f84563, which calls itself reth. On its built-in chains its config names no fork
  * after Regolith, so the presets do. A fork that they lack shows in `eth_config`, even if the node has it from L1.
@@ -123,18 +132,20 @@ export const KNOWN_CHAINS: readonly KnownChain[] = [
     genesisHash: '0x6d3c66c5357ec91d5c43af47e234a939b22557cbb552dc45bebbceeed90fbe34',
     ...BSC,
   },
-  {
-    name: 'OP Mainnet',
-    chainId: '10',
-    genesisHash: '0x7ca38a1916c42007829c55e69d3e9a73265554b586a499015373241b8a3fa48b',
-    ...OP_GETH,
-  },
-  {
-    name: 'OP Sepolia',
-    chainId: '11155420',
-    genesisHash: '0x102de6ffb001480cc9b8b548fd05c34cd4f46ae4aa91759393db90ea0409887d',
-    ...OP_GETH,
-  },
+  ...[OP_GETH, OP_RETH].flatMap((client) => [
+    {
+      name: 'OP Mainnet',
+      chainId: '10',
+      genesisHash: '0x7ca38a1916c42007829c55e69d3e9a73265554b586a499015373241b8a3fa48b',
+      ...client,
+    },
+    {
+      name: 'OP Sepolia',
+      chainId: '11155420',
+      genesisHash: '0x102de6ffb001480cc9b8b548fd05c34cd4f46ae4aa91759393db90ea0409887d',
+      ...client,
+    },
+  ]),
   {
     name: 'Polygon PoS',
     chainId: '137',
