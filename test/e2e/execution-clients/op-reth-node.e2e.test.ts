@@ -75,8 +75,9 @@ test('a cluster on default settings follows op-reth into Lagoon', {
 
   await t.test('calls stay off the node at Lagoon', assertCallsAreLocal)
 
-  await t.test('status is healthy, and compare finds no difference', async (part) => {
-    assert.match((await DroverProcess.run('status', '--gateway', cluster.url)).output, /^Healthy/)
+  await t.test('status says what the node serves, and compare finds no difference', async (part) => {
+    const status = await DroverProcess.run('status', '--gateway', cluster.url)
+    assert.match(status.output, /^Following without rules\. The node serves traces, fees/)
 
     const args = ['--client', client, '--gateway', cluster.url, '--requests', '600']
     const { code, output } = await DroverProcess.run('compare', ...args)
