@@ -210,8 +210,11 @@ test('a listed chain reaches a fork that is not listed', {
       const flood = new AbortController()
       const sent: Promise<unknown>[] = []
       const startMs = performance.now()
+      const queuedAtStart = 4 * FLOOD_SECONDS * CAPACITY.callsPerSecond
       const timer = setInterval(() => {
-        while (sent.length < (5 * CAPACITY.callsPerSecond * (performance.now() - startMs)) / 1_000) {
+        // Let the queue grow no further, because each open request makes the next one dearer for this process.
+        const due = (5 * CAPACITY.callsPerSecond * (performance.now() - startMs)) / 1_000
+        while (sent.length < Math.min(due, node.served + queuedAtStart)) {
           const body = JSON.stringify({ jsonrpc: '2.0', id: 1, ...callTo(TOKEN) })
           const headers = { 'content-type': 'application/json' }
           sent.push(
@@ -242,7 +245,6 @@ test('a listed chain reaches a fork that is not listed', {
         `${sent.length} calls, at most ${node.callsMax} at the node; ${servedInRounds.join(', ')} during the rounds`,
       )
       const [, usual = Infinity, most = Infinity] = servedInRounds.toSorted((a, b) => a - b)
-      const queuedAtStart = 4 * FLOOD_SECONDS * CAPACITY.callsPerSecond
       assert.ok(usual < queuedAtStart / 4 && most < queuedAtStart, `${servedInRounds}`)
       assert.ok(node.callsMax > CAPACITY.cores && node.callsMax <= FORWARDED_CALLS_MAX, `${node.callsMax}`)
       await waitFor('an idle node', WAIT_MS, () => node.calls === 0 || undefined)
