@@ -1,4 +1,7 @@
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
 import test from 'node:test'
 import * as fc from 'fast-check'
 import type { Verdict } from '#ethereum/rpc/compare/judge.ts'
@@ -6,7 +9,7 @@ import { type CallSource, formatSources, parseSources } from '#ethereum/rpc/comp
 import { FORWARD_REASONS } from '#ethereum/rpc/methods/forward-reasons.ts'
 import { Coverage } from './coverage.ts'
 import { Offload } from './forecast.ts'
-import { coresAt, type Reading } from './member-cost.ts'
+import { coresAt, type Reading, watchMembers } from './member-cost.ts'
 import { outcomeOf, sourcesIn } from './outcome.ts'
 import { renderRun, verdictOf } from './report.ts'
 import type { Run } from './run.ts'
@@ -170,6 +173,15 @@ test('coresAt scales only the CPU time that the replay has added, and only if it
   ]
   for (const reports of unusable)
     assert.equal(coresAt(replay, { start, end, later: reports }).kind, 'unknown')
+})
+
+test('watchMembers measures neither a short replay, nor a gateway that serves no reports', async () => {
+  await using server = createServer((_, response) => response.writeHead(404).end()).listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const measure = await watchMembers(`http://127.0.0.1:${(server.address() as AddressInfo).port}`)
+
+  assert.match(JSON.stringify(await measure({ requests: 10, rate: 500 })), /unknown.*replay at least 500/)
+  assert.match(JSON.stringify(await measure({ requests: 1_000, rate: 500 })), /unknown.*admin port/)
 })
 
 test('parseSources returns what formatSources has listed, and a truncated header misattributes no call', async () => {

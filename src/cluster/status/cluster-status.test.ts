@@ -68,8 +68,8 @@ test('a node that pauses for a moment is not down', () => {
 test('an outage of the last master is critical once the gateway has stopped holding transactions', () => {
   const level = (more: Parameters<typeof master>[1]): string =>
     statusOfGateway(report({ masters: [master('m1', more)] }), AT_MS).status.verdict.level
-  for (const client of ['unlinked', 'unreachable'] as const) {
-    assert.equal(level({ client, clientSeconds: 1 }), 'warning', client)
+  for (const client of ['unlinked', 'silent', 'unreachable'] as const) {
+    if (client !== 'silent') assert.equal(level({ client, clientSeconds: 1 }), 'warning', client)
     assert.equal(level({ client, clientSeconds: 5 }), 'critical', client)
     assert.equal(level({ client, clientSeconds: 1, conditions: ['master/client-unreachable'] }), 'critical')
   }
