@@ -7,7 +7,7 @@ import { renderDevControls } from './dev-controls.js'
 import { escapeHtml, setHtml } from './dom.js'
 import { formatApproxDuration, formatDuration, formatTime } from './format.js'
 import { renderLoad } from './load.js'
-import { renderEvents, renderResources, renderSyncProgress, renderTraffic } from './panels.js'
+import { renderEvents, renderResources, renderHistory, renderSyncProgress, renderTraffic } from './panels.js'
 import { renderReads, renderStats, renderVerdict } from './summary.js'
 import { clientName } from './timeline-labels.js'
 import { renderTimeline } from './timeline.js'
@@ -52,6 +52,7 @@ function render() {
   renderCluster(status)
   renderTimeline(status)
   renderLoad(status.load)
+  renderHistory(status.history)
   renderSyncProgress(status.independence)
   renderTraffic(traffic)
   renderResources(status)

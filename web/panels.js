@@ -98,6 +98,19 @@ export function renderEvents(events) {
 }
 
 /**
+ * Renders how far back the cluster and each replica serve state.
+ * @param {ClusterStatus['history']} history
+ */
+export function renderHistory(history) {
+  byId('history-panel').hidden = !history
+  if (!history) return
+  const copies = history.copies === 1 ? '1 replica' : `${history.copies} replicas`
+  const ranges = history.replicas.map(({ id, from }) => `${escapeHtml(id)} from ${from.toLocaleString('en')}`)
+  const summary = `State is served from block ${history.from.toLocaleString('en')}, by ${copies} with the full state.`
+  setHtml('history', `<p>${summary}</p><p class="muted">${ranges.join('; ')}</p>`)
+}
+
+/**
  * Renders each replica's state sync and backfill progress, and the requests that still need the node.
  * The panel is hidden unless the cluster is attached to a running node.
  * @param {ClusterStatus['independence']} progress

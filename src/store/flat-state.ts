@@ -4,6 +4,7 @@
  * The changes of the newest blocks are in *diff layers*, one list for each block, until they are merged into
  * the state tables. The tables hold the latest merged value of each key, and history holds the previous value
  * for each merged change. A read therefore checks, in this order:
+ * 0. the sealed segments, if B is older than the store's own history. The other steps then read their last block;
  * 1. the diff layers up to B, newest first;
  * 2. the first history entry above B;
  * 3. the state tables;
@@ -25,7 +26,8 @@ import { HASH_BYTES } from './base-state/entries.ts'
 import { transientAccountKey, transientSlotKey } from './base-state/hashed-keys.ts'
 import { clearedAt, isNoRow } from './cleared-storage.ts'
 import { getParts } from './parts.ts'
-import { hashOnlySlots, plainSlots, slotsOf } from './preimages.ts'
+import { firstSlots, hashOnlySlots, plainSlots, type SlotRange, slotsOf } from './preimages.ts'
+import type { SealedHistory } from './sealed/sealed-history.ts'
 import {
   ACCOUNT_KEY_BYTES,
   accountIn,
@@ -65,6 +67,8 @@ export interface StatePosition extends Pick<Status, 'lastClearedAt'> {
   readonly diffLayers: DiffLayers
   /** If true, the value of a key without a row is unknown, unless the base state has it. */
   readonly hasPartialState: boolean
+  /** Set to read the state after an older block instead. `number` is then the last block of that history. */
+  readonly sealed?: { readonly history: SealedHistory; readonly number: number } | undefined
 }
 
 /** A state that can name the key of its last read. */
@@ -122,12 +126,24 @@ export function readValue(
  * `HASH_ONLY_SLOTS_MAX` such slots that are zero, it stops looking and returns true.
  */
 export function hasHashOnlySlots(tx: Reads, position: StatePosition, account: Hash32): boolean {
+  if (position.sealed?.history.hasDeletedHash(account, position.sealed.number)) return true
+
   let seen = 0
   for (const hash of hashOnlySlots(tx, position, account)) {
     seen++
     if (seen > HASH_ONLY_SLOTS_MAX || isNonZero(tx, position, { account, hash })) return true
   }
   return false
+}
+
+/** Lists the slots of one account whose plain keys are known, including those that only sealed history names. */
+export function knownSlots(
+  tx: Reads,
+  range: SlotRange,
+  { diffLayers, history }: { readonly diffLayers: DiffLayers; readonly history: SealedHistory | undefined },
+): Uint8Array[] {
+  const stored = plainSlots(tx, diffLayers, range)
+  return history === undefined ? stored : firstSlots([...stored, ...history.deletedSlots(range)], range)
 }
 
 // All views share these probes, which is safe because each read fills and uses a probe synchronously.
@@ -165,12 +181,19 @@ class FlatState implements FlatStateView {
   }
 
   code(codeHash: Hash32): Uint8Array | undefined {
-    const code = getParts(this.#tx, 'code', codeHash)
-    return code ?? (this.#position.hasPartialState ? this.#below().code(codeHash) : undefined)
+    const { hasPartialState, sealed } = this.#position
+    return (
+      getParts(this.#tx, 'code', codeHash) ??
+      (hasPartialState ? this.#below().code(codeHash) : undefined) ??
+      sealed?.history.code(codeHash, sealed.number)
+    )
   }
 
   blockHash(number: number, out: Uint8Array): Lookup {
-    const hash = number > this.#position.number ? undefined : readBlockHash(this.#tx, number)
+    const { sealed } = this.#position
+    if (number > (sealed ?? this.#position).number) return Lookup.absent
+
+    const hash = readBlockHash(this.#tx, number) ?? sealed?.history.blockHash(number)
     if (hash === undefined) return Lookup.absent
     out.set(hash)
     return Lookup.found
@@ -193,13 +216,13 @@ function hasStorage(tx: Reads, position: StatePosition, account: Hash32): boolea
 
   // `nonZeroSlots` cannot read a block that is older than the tables, so list all slots in that case. Only a
   // master that re-derives an old block takes this slow path.
-  if (number < head) return slotKeys(tx, position, account).length > 0
+  if (number < head || position.sealed) return slotKeys(tx, position, account).length > 0
   return nonZeroSlots(tx, diffLayers, { account, number }).next().done !== true
 }
 
 /** Lists the non-zero slots of the account with this hash, each with its plain key if that is known. */
 function slotKeys(tx: Reads, position: StatePosition, account: Hash32): { hash: Hash32; key?: Hash32 }[] {
-  const named = plainSlots(tx, position.diffLayers, slotsOf(account))
+  const named = knownSlots(tx, slotsOf(account), { ...position, history: position.sealed?.history })
     .map((plain) => plain.subarray(HASH_BYTES))
     .map((key) => ({ hash: keccak256(key), key }))
   const others = [...hashOnlySlots(tx, position, account)].map((hash) => ({ hash }))
@@ -219,7 +242,10 @@ function isNonZero(
 
 /** Reads a key without the base state. Returns undefined if a partial-state store does not have it locally. */
 function readLocal(tx: Reads, position: StatePosition, probe: Probe): Uint8Array | undefined {
-  const { number, head, diffLayers, hasPartialState } = position
+  const { number, head, diffLayers, hasPartialState, sealed } = position
+  const replaced = sealed?.history.value(probe.tagged, sealed.number)
+  if (replaced !== undefined) return replaced
+
   const row =
     valueAfterLayers(diffLayers, probe.tagged, number) ??
     (number < head ? valueBefore(tx, 'history', probe.history, position) : undefined) ??

@@ -177,7 +177,13 @@ export function replaceWith(tx: WriteTx, status: Status, start: StoreStartBlock)
 function forgetState(tx: WriteTx, status: Status, next: Status): void {
   for (let block = status.heads.head.number; block > mergedTo(status); block--) removeValues(tx, block)
   const diffLayers = { ...NO_DIFF_LAYERS, undone: (status.diffLayers.undone + 1) >>> 0 }
-  Object.assign(status, { ...next, sequence: status.sequence, diffLayers })
+  Object.assign(status, {
+    ...next,
+    sequence: status.sequence,
+    diffLayers,
+    windowFrom: undefined,
+    sealed: undefined,
+  })
 
   tx.remove('meta', BASE_KEY)
   tx.remove('meta', REPAIR_KEY)

@@ -17,6 +17,7 @@ import { ByteReader, ByteWriter } from './codec/bytes.ts'
 import type { Heads, StoreStartBlock, StoredFork, StoreIdentity } from './identity.ts'
 import { getParts, partKey, removeParts, replaceParts } from './parts.ts'
 import { NOT_WIDENED, type Widening } from './history/segments.ts'
+import type { SealedStatus } from './sealed/sealed-marker.ts'
 import { configText } from '#ethereum/chain/fork/later-forks.ts'
 import { traceFormatField } from '#ethereum/chain/trace-format.ts'
 
@@ -43,8 +44,14 @@ export interface Status {
   /** The next feed position to read. */
   position: number
 
-  /** The oldest block whose state can be restored from history. */
+  /** The oldest block whose state can be restored from the store's own history. */
   historyFrom: number
+  /**
+   * Set if that history has been pruned further than the window, because it is sealed: the start of the window. The
+   * trie's history is not sealed, and is kept from here on.
+   */
+  windowFrom?: number | undefined
+  sealed?: SealedStatus | undefined
   /** The first block that was stored in full, not counting backfill and pruning (see `olderBlocks`). */
   chainFrom: number
   /**
@@ -113,6 +120,11 @@ export const NO_DIFF_LAYERS: DiffLayerStatus = { blocks: 0, changes: 0, merge: u
 /** Returns the oldest stored block if older ones have been pruned, and otherwise 0. */
 export function prunedBelow({ hasPrunedBlocks, chainFrom, olderBlocks }: Readonly<Status>): number {
   return hasPrunedBlocks ? chainFrom - olderBlocks : 0
+}
+
+/** Returns the block up to which the trie's history is pruned. */
+export function trieHistoryFrom({ windowFrom, historyFrom }: Readonly<Status>): number {
+  return windowFrom ?? historyFrom
 }
 
 /** Returns the last block that is fully merged into the state tables. */
@@ -257,7 +269,7 @@ function decodeStatus(row: Uint8Array): Status {
   const verified = readRef(from)
 
   // The remaining fields are read in the order of these properties. A row may end before `tracksTrie`,
-  // `repairedAt`, `hasPrunedBlocks` or `healingTo`, which then have their defaults.
+  // `repairedAt`, `hasPrunedBlocks`, `healingTo` or `windowFrom`, which then have their defaults.
   return {
     sequence,
     position,
@@ -270,6 +282,7 @@ function decodeStatus(row: Uint8Array): Status {
     repairedAt: from.ended ? 0 : from.u32(),
     hasPrunedBlocks: !from.ended && from.u8() === 1,
     healingTo: from.ended ? 0 : from.u32(),
+    ...(!from.ended && readSealing(from)),
     indexed,
     catchingUpTo,
     widening,
@@ -313,7 +326,11 @@ export function putStatus(tx: WriteTx, status: Status): void {
   out.u8(Number(status.tracksTrie))
   out.u32(status.repairedAt)
   out.u8(Number(status.hasPrunedBlocks))
-  if (status.healingTo > 0) out.u32(status.healingTo)
+  const { windowFrom, sealed } = status
+  const hasSealed = windowFrom !== undefined || sealed !== undefined
+  if (status.healingTo > 0 || hasSealed) out.u32(status.healingTo)
+  if (hasSealed) out.u32(windowFrom ?? status.historyFrom)
+  if (sealed) for (const number of [sealed.from, sealed.to, sealed.version]) out.u32(number)
 
   tx.put('meta', STATUS_KEY, out.done())
 }
@@ -355,6 +372,14 @@ export function putRestart(tx: WriteTx, { header, hashesBelow }: StoreStartBlock
 
 export function removeRestart(tx: WriteTx): void {
   removeParts(tx, 'meta', RESTART_KEY)
+}
+
+function readSealing(from: ByteReader): Pick<Status, 'windowFrom' | 'sealed'> {
+  const windowFrom = from.u32()
+  return {
+    windowFrom,
+    sealed: from.ended ? undefined : { from: from.u32(), to: from.u32(), version: from.u32() },
+  }
 }
 
 function readDiffLayerStatus(from: ByteReader): DiffLayerStatus {

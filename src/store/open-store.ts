@@ -42,7 +42,14 @@ import { clearedAt } from './cleared-storage.ts'
 import { visitTransactions } from './codec/body.ts'
 import { decodeGasUsed } from './codec/receipt.ts'
 import { countSegments } from './history/segments.ts'
-import { flatState, hasHashOnlySlots, readValue, type StatePosition, statePosition } from './flat-state.ts'
+import {
+  flatState,
+  hasHashOnlySlots,
+  knownSlots,
+  readValue,
+  type StatePosition,
+  statePosition,
+} from './flat-state.ts'
 import { shouldPrune } from './history/pruning.ts'
 import { runsToJoin } from './log-index/log-postings.ts'
 import { changedKeys, readChanges } from './history/history.ts'
@@ -63,9 +70,11 @@ import {
   readRestart,
   readStatus,
   type Status,
+  trieHistoryFrom,
 } from './meta.ts'
 import { getParts } from './parts.ts'
-import { plainSlots } from './preimages.ts'
+import type { OpenChain, SealedHistory } from './sealed/sealed-history.ts'
+import { readSealedChain, sealedRange } from './sealed/sealed-marker.ts'
 import type { MaintenanceTask, LogContext, StoreView } from './store-view.ts'
 import { CACHED_SLOTS_MAX, type CachedView, type CacheSettings } from './state-cache.ts'
 import { stateRevision } from './state-revision.ts'
@@ -107,6 +116,8 @@ export interface StoreOptions extends BaseSources {
   readonly policy?: MergePolicy
   /** The number of slots in this thread's state cache (state-cache.ts). */
   readonly cachedSlotsMax?: number | undefined
+  /** Opens the store's sealed segments. Without it, views show only the store's own history. */
+  readonly openChain?: OpenChain | undefined
 }
 
 const HISTORY_TABLES = ['history', 'changes', 'trieHistory', 'trieChanges'] as const
@@ -126,6 +137,7 @@ export function openStore(
     blockHistory = 0,
     policy = MERGE_POLICY,
     cachedSlotsMax = CACHED_SLOTS_MAX,
+    openChain,
     ...sources
   }: StoreOptions,
 ): Store {
@@ -148,6 +160,7 @@ export function openStore(
     pageCache: kv.pageCache ?? alwaysWarm(),
     stateCache: { cachedSlotsMax },
     openedViews: 0,
+    sealedAt: openChain && sealedOpener(openChain),
   }
 
   // `copy` is the database into which state sync downloads the state. `syncedAt` returns the newest block at
@@ -279,6 +292,16 @@ interface SharedByViews {
   readonly pageCache: PageCache
   readonly stateCache: CacheSettings
   openedViews: number
+  readonly sealedAt: ReturnType<typeof sealedOpener> | undefined
+}
+
+/** Creates the function that opens the sealed history of a commit. It caches the last version. */
+function sealedOpener(openChain: OpenChain): (tx: ReadTx, version: number) => SealedHistory {
+  let open: { readonly version: number; readonly history: SealedHistory } | undefined
+  return (tx, version) => {
+    if (open?.version !== version) open = { version, history: openChain(readSealedChain(tx)) }
+    return open.history
+  }
 }
 
 /** Creates the view of one commit. It owns `tx`, and opens its diff layers, base state and trie on first use. */
@@ -288,14 +311,14 @@ function bindView(
   { hasPartialState, holds, compress, cache, policy }: WriteContext,
   shared: SharedByViews,
 ): StoreView {
-  const { layers, pageCache, stateCache } = shared
+  const { layers, pageCache, stateCache, sealedAt } = shared
   const order = ++shared.openedViews
   const { head } = status.heads
 
   // Read no state from before `repairedAt`, the head at which the state was last found to be wrong, or to be
   // right again. A mismatch with the state root does not show which block caused it, so any older state may
   // be wrong.
-  const historyFrom = Math.max(status.historyFrom, status.repairedAt)
+  const ownFrom = Math.max(status.historyFrom, status.repairedAt)
 
   // `status.chainFrom` is the first full block that the store began with. `olderBlocks` is the number of
   // blocks that backfill has added below it, or negative after pruning. So `chainFrom` is the oldest stored
@@ -309,6 +332,14 @@ function bindView(
   const headersFrom = hasPartialState ? status.chainFrom - 1 : status.chainFrom
   const hasHeader = (number: number): boolean =>
     number >= Math.min(headersFrom, chainFrom) && number <= head.number
+
+  const oldestHeader = status.olderBlocks === 0 ? headersFrom : chainFrom
+  const sealed = sealedRange(status, oldestHeader)
+  const historyFrom = Math.min(ownFrom, sealed && sealedAt ? sealed.from : ownFrom)
+  const history = once(() => sealed && sealedAt?.(tx, sealed.version))
+  /** Returns the sealed history if the state after a block must be read from there. */
+  const historyAt = (number: number): SealedHistory | undefined =>
+    number < ownFrom && number >= historyFrom ? history() : undefined
 
   const logRow = new LogRow()
   // Cache the start block (`first`) and the record of the snapshot in use (`baseMarker`), because every call
@@ -344,7 +375,9 @@ function bindView(
   // Returns the oldest block whose trie can be read, or undefined unless the store has a verified trie.
   const trieFrom = (): number | undefined => {
     const found = trie()
-    return found.kind === 'verified' ? Math.max(found.from, historyFrom) : undefined
+    return found.kind === 'verified'
+      ? Math.max(found.from, trieHistoryFrom(status), status.repairedAt)
+      : undefined
   }
   const trieRows = (number = head.number, pace?: Pace): TrieReader | undefined => {
     const hasTrie = number >= (trieFrom() ?? Number.POSITIVE_INFINITY)
@@ -368,6 +401,9 @@ function bindView(
   const cachedView = () => (mayCache ? (described ??= pageCache.run(undefined, describe)) : undefined)
 
   const positionOf = (number: number): StatePosition => {
+    const older = historyAt(number)
+    if (older !== undefined) return { ...positionOf(older.top), sealed: { history: older, number } }
+
     assert(
       number >= status.historyFrom && number <= head.number,
       'state must be read within the state history window',
@@ -380,6 +416,9 @@ function bindView(
     heads: status.heads,
     position: status.position,
     historyFrom,
+    sealed: sealed && { from: sealed.from, to: sealed.to },
+    sealedChain: () => (sealed ? readSealedChain(tx) : []),
+    windowFrom: Math.min(trieHistoryFrom(status), sealed?.from ?? Number.POSITIVE_INFINITY),
     prunedTo: status.historyFrom,
     repairedAt: status.repairedAt,
     nextMaintenanceTask: () => selectMaintenanceTask(tx, status, policy),
@@ -392,10 +431,21 @@ function bindView(
     machine: () => readMachine(tx),
     stateAt: (number) =>
       new StoreState(flatState(tx, positionOf(number), baseLayers), { number, pageCache, cachedView }),
-    isInGap: (number) => isInGap(tx, status, number),
+    isInGap: (number) => isInGap(tx, status, number) || historyAt(number)?.isInGap(number) === true,
     provenance: (number) => readProvenance(tx, number),
-    seeksAt: (number) => countSegments({ number, head: head.number, widening: status.widening }),
+    seeksAt(number) {
+      const older = historyAt(number)
+      const own = countSegments({
+        number: older?.top ?? number,
+        head: head.number,
+        widening: status.widening,
+      })
+      return own + (older?.segmentsAfter(number) ?? 0)
+    },
     changedBy(number) {
+      const older = historyAt(number - 1)
+      if (older !== undefined) return older.changedBy(number)
+
       assert(
         number > status.historyFrom && number <= head.number,
         'changes must be read within the state history window',
@@ -405,7 +455,7 @@ function bindView(
     valueAt: (number, tagged) => readValue(tx, positionOf(number), { tagged, below: baseLayers }),
     lastClearedAt: status.lastClearedAt,
     isCleared: (account) => clearedAt(tx, status, account) !== undefined,
-    plainSlots: (range) => plainSlots(tx, diffLayers(), range),
+    plainSlots: (range) => knownSlots(tx, range, { diffLayers: diffLayers(), history: history() }),
     hasHashOnlySlots: (account, number) =>
       hasPartialState || hasHashOnlySlots(tx, positionOf(number), account),
     proofsAt(number, pace) {

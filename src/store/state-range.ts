@@ -44,6 +44,11 @@ export function readStateRange(
   position: StatePosition,
   { from, entriesMax, base }: WantedRange & { readonly base: BaseLayers | undefined },
 ): Range | undefined {
+  if (position.sealed !== undefined) {
+    const range = readStateRange(tx, { ...position, sealed: undefined }, { from, entriesMax, base })
+    return range && position.sealed.history.rangeAt(position.sealed.number, range, entriesMax)
+  }
+
   const below = base ? base.range(from, entriesMax) : { to: END_KEY, entries: [] }
   if (below === undefined) return undefined
 

@@ -31,6 +31,7 @@ import type { BlockAnnex } from './codec/annex.ts'
 import type { TransactionVisitor } from './codec/body.ts'
 import type { Heads, StoreIdentity } from './identity.ts'
 import type { LogSearch } from './log-index/log-search.ts'
+import type { Chain } from './sealed/segment.ts'
 import type { SlotRange } from './preimages.ts'
 import type { Provenance } from './rows/body-rows.ts'
 import type { StateProofs } from './trie/proofs.ts'
@@ -57,8 +58,17 @@ export interface StoreView {
   /** Returns the encoded state of the fork-choice machine before `position`, or undefined if none is stored. */
   machine(): Uint8Array | undefined
 
-  /** The oldest block whose state can be read: the later of `prunedTo` and `repairedAt`. */
+  /**
+   * The oldest block whose state can be read. That is the later of `prunedTo` and `repairedAt`, or `sealed.from` if
+   * that is older and the store was opened with its segments.
+   */
   readonly historyFrom: number
+  /** The oldest block whose state the replica serves from sealed segments, and their last block. */
+  readonly sealed: { readonly from: number; readonly to: number } | undefined
+  /** Lists those segments. */
+  sealedChain(): Chain
+  /** The oldest block of which the store or its segments have any history. */
+  readonly windowFrom: number
   /** The oldest block to which the store can be undone. */
   readonly prunedTo: number
   /**

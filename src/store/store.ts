@@ -20,6 +20,7 @@ import type { BaseSnapshot } from './chunks/base-marker.ts'
 import type { BlockRows } from './rows/block-rows.ts'
 import type { OlderRows } from './rows/older-rows.ts'
 import type { Heads, StoreStartBlock, StoredFork, StoreIdentity } from './identity.ts'
+import type { SealedUpdate } from './sealed/sealed-marker.ts'
 import type { StoreView } from './store-view.ts'
 import type { ReadKey } from './chunks/lookup.ts'
 import type { KeyRange, TrieStatus, TrieStep } from './trie/trie-status.ts'
@@ -248,6 +249,13 @@ export interface StoreWriter {
    * Returns true when done. Rows of blocks that are still diff layers are left for a later call.
    */
   pruneHistory(number: number, rowsMax: number): boolean
+  /**
+   * Like `pruneHistory`, for blocks that are sealed. Their state stays readable, and the trie keeps its history, but
+   * they can no longer be undone.
+   */
+  pruneSealedRows(number: number, rowsMax: number): void
+  /** Replaces the list of sealed segments that the store serves. */
+  setSealed(update: SealedUpdate): void
   /** Deletes about `rowsMax` rows of the oldest blocks below `number`, which must not be above `historyFrom`. */
   pruneBlocks(number: number, rowsMax: number): void
   /** Returns true if `widenHistory` has work to do. */

@@ -26,11 +26,12 @@ import { POSTINGS } from './log-index/posting-runs.ts'
 import type { Heads } from './identity.ts'
 import { dropState, replaceWith, restartAt } from './initialise.ts'
 import { indexBlock, runsToJoin, unindexBlock } from './log-index/log-postings.ts'
-import { mergedTo, putForks, putMachine, type Status } from './meta.ts'
+import { mergedTo, putForks, putMachine, type Status, trieHistoryFrom } from './meta.ts'
 import { getParts, removeParts, replaceParts } from './parts.ts'
 import { putAccessList, readAccessList, removeAccessList } from './history/access-lists.ts'
 import { prune } from './history/pruning.ts'
 import { rejoinRetained, replaceRetained } from './retained-blocks.ts'
+import { putSealed } from './sealed/sealed-marker.ts'
 import type { StoreWriter } from './store.ts'
 import { readFrame } from './stored-block.ts'
 import { keyedTo, nextWidening, widen, type Widening } from './history/segments.ts'
@@ -98,6 +99,7 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
       const { head } = status.heads
       if (head.number <= status.historyFrom) throw tooDeep(head, status.historyFrom)
 
+      if (head.number === status.sealed?.to) status.sealed = undefined
       if (head.number === status.indexed) {
         unindexBlock(tx, head.number)
         status.indexed -= 1
@@ -166,9 +168,19 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
     },
     pruneHistory(number, rowsMax) {
       assert(number <= status.heads.head.number, 'the state at the head must not be pruned')
-      status.historyFrom = Math.max(status.historyFrom, number)
+      const { historyFrom, windowFrom, sealed } = status
+      status.historyFrom = Math.max(historyFrom, number)
+      status.windowFrom = windowFrom === undefined ? undefined : Math.max(windowFrom, number)
+      status.sealed = sealed && { ...sealed, from: Math.max(sealed.from, number) }
       return prune(tx, status, rowsMax)
     },
+    pruneSealedRows(number, rowsMax) {
+      assert(number <= (status.sealed?.to ?? 0), 'only sealed history may leave the store within its window')
+      status.windowFrom = trieHistoryFrom(status)
+      status.historyFrom = Math.max(status.historyFrom, number)
+      prune(tx, status, rowsMax)
+    },
+    setSealed: (update) => putSealed(tx, status, update),
     pruneBlocks: (number, rowsMax) => pruneBlocks(tx, status, { number, rowsMax }, context),
     joinPostings(postingsMax) {
       const runs = runsToJoin(tx, status)
@@ -210,7 +222,8 @@ export function sidePrefix(key: Uint8Array): Uint8Array {
  * history into segments that cover more blocks.
  */
 export function wideningOf(status: Status): Widening {
-  const { widening, heads, historyFrom } = status
+  const { widening, heads } = status
+  const historyFrom = status.tracksTrie ? trieHistoryFrom(status) : status.historyFrom
   return nextWidening(widening, { finalized: heads.finalized.number, historyFrom, merged: mergedTo(status) })
 }
 

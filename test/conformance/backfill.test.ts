@@ -29,7 +29,7 @@ import { dumpTables } from '#store/testing/dump.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { createPrng } from '#base/lib/prng.ts'
 import { createBlockSource } from '#replica/backfill/block-source.ts'
-import { PeerBlocks } from '#replica/backfill/peer-blocks.ts'
+import { askForBlocks, PeerRanges } from '#replica/backfill/peer-ranges.ts'
 import { createBlockServer } from '#replica/state-sync/serve/backfill.ts'
 import {
   createStateResponder,
@@ -385,8 +385,17 @@ function backfillingFrom({ store }: ReturnType<typeof attached>, alter = (frame:
   }
   const dial = async () => createStateRequester(createStateResponder({ blocks }))
   const { signal } = new AbortController()
-  const deps = { addresses: () => ['r1'], dial, clock, random: createPrng(1), log: silent, signal }
-  const members = createBlockSource([new PeerBlocks({ isAlone: false }, deps)])
+  const deps = {
+    what: 'blocks' as const,
+    ask: askForBlocks,
+    addresses: () => ['r1'],
+    dial,
+    clock,
+    random: createPrng(1),
+    log: silent,
+    signal,
+  }
+  const members = createBlockSource([new PeerRanges({ isAlone: false }, deps)])
   return {
     ...target,
     members,

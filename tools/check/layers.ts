@@ -53,7 +53,7 @@ export const allowedImports: Record<string, readonly string[]> = {
   'cluster/snapshot': [...ROLE, 'store', ...cluster('feed gossip')],
   'cluster/status': ROLE,
   master: WITH_STATE,
-  replica: WITH_STATE,
+  replica: [...WITH_STATE, 'cluster/snapshot'],
   gateway: [...ROLE, 'ethereum/rpc', 'cluster/control'],
   'service/runtime': [...ROLE, 'ethereum/rpc', ...cluster('feed status'), 'gateway', 'master'],
   'service/options': [...CORE, 'service/runtime'],

@@ -295,6 +295,19 @@ export const ERROR_SECTIONS = [
         remedy:
           'lower `--block-history`, or add a master whose node [has them](../operations/full-state.md#block-history)',
       },
+      'history/unavailable': {
+        cause:
+          'sealed state history lacks a value, because a chunk is damaged or a cleared storage was never seen',
+        remedy: 'none: another replica or a node serves the call, and a damaged chunk is fetched again',
+      },
+      'history/not-ready': {
+        cause: 'the store lacks a block or state that sealing, an import or a root check needs',
+        remedy: 'none: the step is repeated',
+      },
+      'history/unproven': {
+        cause: "a node's changes for an old block contradict the chain",
+        remedy: 'add a master with another archive node, or lower `--state-history`',
+      },
       'backfill/rules-mismatch': {
         cause:
           "the node's blob gas price for an old block differs from the one computed from the store's chain config, so backfill stops above that block",

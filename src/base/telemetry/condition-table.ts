@@ -77,12 +77,43 @@ export const CONDITIONS = {
     level: 'info',
   },
   'replica/short-history': {
-    message: 'state history is shorter than configured: it has reached its size limit, or the disk is low',
-    resolved: 'state history is no longer limited by its size',
-    remedy:
-      'raise the size in --state-history and keep more than --min-free-disk free, or ask for fewer blocks',
+    message: 'state history is shorter than configured: the disk is low',
+    resolved: 'the disk no longer limits the state history',
+    remedy: 'keep more than --min-free-disk free, or lower --state-history',
     ready: 'ready',
     level: 'warn',
+  },
+  'history/single-copy': {
+    message: 'state history is missing here: only one other replica or snapshot has it',
+    resolved: 'no state history that is missing here depends on a single copy',
+    remedy:
+      'replace no replica until this one has copied it, which needs drover feed upgrade after an upgrade from 0.4.0',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'history/damaged': {
+    message: 'sealed state history is damaged or wrong: no replica or snapshot has a copy of that part',
+    resolved: 'the sealed state history is intact again',
+    remedy:
+      "see the replica's log; start a replica or name a snapshot that has it, or delete the directory history and import it again",
+    ready: 'ready',
+    level: 'warn',
+  },
+  'history/import-stopped': {
+    message: 'the import of old state history has stopped: what has been verified is kept',
+    resolved: 'the import of old state history is no longer stopped',
+    remedy:
+      "see the replica's log for the reason; free disk space, add a master with another archive node, or lower --state-history",
+    ready: 'ready',
+    level: 'warn',
+  },
+  'feed/old-schema': {
+    message:
+      'the feed has the schema of release 0.4.0: state history is not sealed, and no new replica gets it',
+    resolved: 'the feed has been upgraded: sealing state history',
+    remedy: 'run drover feed upgrade once every member is upgraded, and you no longer want to roll back',
+    ready: 'ready',
+    level: 'info',
   },
   'store/disk-low': {
     message: 'the disk is full: block writes are paused',

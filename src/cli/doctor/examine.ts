@@ -46,6 +46,8 @@ import { checkFlashblocks } from './flashblocks.ts'
 import { checkHeadAge } from './head-age.ts'
 import { describeLocalProving } from './local-proving.ts'
 import { describeMissingRules } from './missing-rules.ts'
+import { collectFault } from '#cluster/snapshot/repository/repository.ts'
+import { checkHistoryImport } from './history-import.ts'
 import { checkStateSync } from './state-sync.ts'
 import { checkPortableCalls, type RunningCluster } from './portable-calls.ts'
 import { checkBlockProof } from './prove-block.ts'
@@ -207,6 +209,9 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
       if (genesisHash) findings.push(describeLocalProving(genesisHash, profile, { hasRules }))
       const syncing = { url, profile, clock, file, genesisHash, earlierDial: sharedPeer.firstDial }
       findings.push(await checkStateSync(client, syncing, scope.signal))
+      findings.push(
+        ...((await collectFault([], checkHistoryImport(client, { profile, hasRules, clock }))) ?? []),
+      )
     }
 
     // Sample the chain last, because a block may be too large for the connection.

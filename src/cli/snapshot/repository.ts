@@ -11,9 +11,17 @@ import { printLine, formatSize, formatDuration } from '#service/snapshot/progres
 import { Fault } from '#base/lib/fault.ts'
 import { describeSharedBases } from '#service/snapshot/coverage.ts'
 import { joinCheckFromRecords } from '#cluster/snapshot/repository/feed-coverage.ts'
+import { bottomOf, chainBelow } from '#store/sealed/segment.ts'
 import { countBlocks } from '#cluster/snapshot/repository/history.ts'
-import { verifyHistory, verifySnapshot } from '#cluster/snapshot/repository/verify.ts'
-import { allBlobsOf, bytesOf, isChecked, lastCheckMs, type Manifest } from '#store/chunks/manifest.ts'
+import { verifyHistory, verifySnapshot, verifyStateHistory } from '#cluster/snapshot/repository/verify.ts'
+import {
+  allBlobsOf,
+  bytesOf,
+  isChecked,
+  lastCheckMs,
+  type Manifest,
+  segmentsOf,
+} from '#store/chunks/manifest.ts'
 import {
   pruneAndReport,
   chooseSnapshot,
@@ -106,8 +114,12 @@ function summaryOf(snapshot: Manifest) {
     isChecked: isChecked(snapshot),
     checkedAtMs: lastCheckMs(snapshot),
     layers: layers.length - 1,
-    bytes: bytesOf([...allBlobsOf(snapshot), ...history]),
+    bytes: bytesOf([...allBlobsOf(snapshot), ...segmentsOf(snapshot)]),
     history: { from: history[0]?.first, blocks: countBlocks(history), bytes: bytesOf(history) },
+    stateFrom: Math.min(
+      snapshot.block.number,
+      bottomOf(chainBelow(snapshot.stateHistory ?? [], snapshot.block.number)),
+    ),
     startsMasters: checkpoint !== undefined,
   }
 }
@@ -129,6 +141,11 @@ export const verifyCommand = defineCommand({
       if (snapshot.history && locationKind(repository.first.address) !== 'peer') {
         await verifyHistory(snapshot, task)
         printLine(`verified ${countBlocks(snapshot.history)} blocks from before the feed`)
+      }
+
+      if (snapshot.stateHistory && locationKind(repository.first.address) !== 'peer') {
+        await verifyStateHistory(snapshot, task)
+        printLine(`verified the chunks of ${snapshot.stateHistory.length} segments of state history`)
       }
 
       printLine(

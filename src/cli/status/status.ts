@@ -127,25 +127,31 @@ function replicaLines(report: GatewayReport, status: ClusterStatus, rowsMax: num
   )
 
   // Hide the progress bars once all tasks are done, unless --members lists everything.
-  const { independence } = status
+  const { independence, history } = status
   const tasks = independence?.syncProgress ?? []
   const isDone = ({ share }: (typeof tasks)[number]): boolean => share === 1
   const progress = limitRows(tasks, tasks.every(isDone) && rowsMax < Infinity ? 0 : rowsMax, isDone)
 
   return [
     ...formatColumns([
-      ['replica', 'state', 'head', 'lag', 'last record', 'feed retention', 'address'],
+      ['replica', 'state', 'head', 'lag', 'state from', 'last record', 'feed retention', 'address'],
       ...shown.map((replica) => [
         replica.isOnDemand ? `${replica.id} (on demand)` : replica.id,
         replica.phase === 'unreachable' ? absenceOf(replica, status) : stateOf(replica),
         String(replica.head ?? '–'),
         String(replica.lag ?? '–'),
+        String(replica.stateFrom ?? '–'),
         replica.feedSilentSeconds == null ? '–' : `${replica.feedSilentSeconds} s ago`,
         retentionText(replica),
         replica.address,
       ]),
     ]),
     ...rest,
+    ...(history
+      ? [
+          `  State is served from block ${history.from}, by ${history.copies === 1 ? '1 replica' : `${history.copies} replicas`} with the full state`,
+        ]
+      : []),
     ...(feedStart > 0 ? [`  The feed starts at position ${feedStart}: a new master needs a snapshot`] : []),
     ...groupedConditions(replicas, report),
     ...renderSyncProgress(independence && { ...independence, syncProgress: progress.shown }),

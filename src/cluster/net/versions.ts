@@ -22,7 +22,7 @@ const NEWEST = {
   headSwitch: 1,
   status: 1,
   feedHost: 1,
-  feedRecord: 2,
+  feedRecord: 3,
 }
 
 /**
@@ -59,6 +59,12 @@ export const RECORD_VERSIONS_WRITTEN: Versions = {
   from: Math.max(RECORD_VERSIONS_READ.from, NEWEST.feedRecord - 1),
   to: NEWEST.feedRecord,
 }
+
+/**
+ * The version of feed records from which replicas seal their state history. Its records are encoded like those of
+ * version 2. It keeps release 0.4.0 out of the cluster, because that would neither read nor keep sealed segments.
+ */
+export const SEALING_RECORD_VERSION = 3
 
 function newestTwo(format: keyof typeof NEWEST): Versions {
   return { from: Math.max(1, NEWEST[format] - 1), to: NEWEST[format] }

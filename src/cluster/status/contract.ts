@@ -46,6 +46,8 @@ export interface ClusterStatus extends Network {
    * calls), and of the sample of them that was checked at the node. Null while the rules are trusted.
    */
   readonly portableCalls?: string | null
+  /** How far back the replicas serve state. Null if none that holds state is reachable. */
+  readonly history?: History | null
   /** What the node still serves. Null unless the cluster is attached to a running node. */
   readonly independence: Independence | null
   /** The commands that the page may send. Null outside of a dev cluster. */
@@ -134,9 +136,18 @@ export interface Gateway {
   readonly reachesMaster: boolean | null
 }
 
+/** The state history of the cluster. */
+export interface History {
+  /** The oldest block whose state a replica serves. */
+  readonly from: number
+  /** The number of replicas with the full state that have it. */
+  readonly copies: number
+  readonly replicas: readonly { readonly id: string; readonly from: number }[]
+}
+
 /** How far an attached cluster is from serving reads without its node. */
 export interface Independence {
-  /** Each replica's progress in state sync, the build of its trie and block backfill. */
+  /** Each replica's progress in state sync, the build of its trie, block backfill and the import of history. */
   readonly syncProgress: readonly {
     readonly id: string
     readonly what: string

@@ -92,6 +92,7 @@ export interface ReplicaReport {
   readonly hasPartialState?: boolean
   readonly holds?: string
   readonly isOnDemand?: boolean
+  readonly stateFrom?: number
   readonly chainFrom?: number
   readonly syncProgress?: readonly SyncProgress[] | undefined
 }

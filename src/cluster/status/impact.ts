@@ -75,6 +75,9 @@ const IMPACT_OF = {
 
   'evm/sandboxed': 'latent',
   'replica/trace-format-mismatch': 'latent',
+  'history/single-copy': 'latent',
+  'history/damaged': 'latent',
+  'history/import-stopped': 'latent',
   'replica/short-history': 'latent',
   'trie/no-state': 'latent',
   'trie/stalled': 'latent',
@@ -91,6 +94,7 @@ const IMPACT_OF = {
   'replica/history-fits-disk': 'none',
   'state-sync/no-source': 'none',
   'backfill/pruned': 'none',
+  'feed/old-schema': 'none',
   'gateway/head-behind': 'none',
   'gateway/differs-from-node': 'none',
   'gateway/replica-differs': 'none',

@@ -38,7 +38,7 @@ import type { Origin } from '#gateway/calls/origin.ts'
 import { reportHeadFrom } from '#gateway/forward/pin.ts'
 import { ResponseBudget } from '#gateway/forward/response-budget.ts'
 import { atServedHead } from '#gateway/forward/transaction-lookup.ts'
-import type { Links } from '#gateway/routing/links.ts'
+import { type Links, replicasOfFeed } from '#gateway/routing/links.ts'
 import type { CallLimits } from '#gateway/routing/route-loop.ts'
 import type { Routed, RouteResult } from '#gateway/routing/router.ts'
 import type { Transactions } from '#gateway/transactions/transactions.ts'
@@ -85,7 +85,7 @@ export interface BatchDeps {
   readonly filters: FilterService
   readonly transactions: Transactions
   readonly devNodeOverride: DevNodeOverride
-  readonly links: Pick<Links, 'identity'>
+  readonly links: Pick<Links, 'identity' | 'all'>
   /** Returns the current value of `--prefer-node`. */
   readonly preferNode: () => readonly string[]
   /** The calls that are known to differ from the node's. Undefined without a self-check. */
@@ -373,7 +373,8 @@ export class BatchExecution {
     const masters = sources.masters.current()
     const lists = [options, limits.caller.forwardLists ?? {}]
     const { logsMax } = sources.settings()
-    const parts = { limits, forwarder, masters, transactions, lists, logsMax, preconfirmations }
+    const replicas = () => replicasOfFeed(this.#deps.links)
+    const parts = { limits, forwarder, masters, replicas, transactions, lists, logsMax, preconfirmations }
     const beyondReplicas = async (): Promise<Served> =>
       (await traceWithFetchedState(route)) ?? (await compose(route, parts)) ?? this.#noMaster()
     let served = (await route.fromReplicas()) ?? (await beyondReplicas())

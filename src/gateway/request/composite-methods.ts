@@ -8,7 +8,7 @@ import type { ForwardLists } from '#ethereum/rpc/pass-through/table.ts'
 import { retryError } from '#ethereum/rpc/server/retry-reasons.ts'
 import type { CallRoute, Served } from '#gateway/forward/call-route.ts'
 import { ownCall } from '#gateway/calls/calls.ts'
-import { clusterCapabilities } from '#gateway/forward/capabilities.ts'
+import { clusterCapabilities, clusterStatus } from '#gateway/forward/capabilities.ts'
 import type { Forwarder } from '#gateway/forward/forward.ts'
 import {
   type ClientResponse,
@@ -29,6 +29,8 @@ export interface CompositeContext {
   readonly forwarder: Forwarder
   readonly transactions: Transactions
   readonly masters: readonly Link[]
+  /** Lists the links to the replicas of the served feed. */
+  readonly replicas: () => readonly Link[]
   /** The methods that the gateway's options and the caller's API key allow or deny. */
   readonly lists: readonly ForwardLists[]
   readonly logsMax: number
@@ -114,8 +116,15 @@ const COMPOSITES: Readonly<Record<string, Composite>> = {
       return gatewayError(retryError('no_replica_with_data'))
     return status
   },
-  async eth_capabilities({ fallback, head }, { masters }) {
-    return clusterCapabilities(fallback ? JSON.parse(fallback.json) : { head: toCheck(head.head) }, masters)
+  async eth_capabilities({ fallback, head }, { masters, replicas }) {
+    const own = fallback ? JSON.parse(fallback.json) : { head: toCheck(head.head) }
+    return clusterCapabilities(own, { masters, replicas: replicas() })
+  },
+  async drover_status(route, { replicas }) {
+    const { fallback } = route
+    return fallback?.kind === 'result'
+      ? clusterStatus(JSON.parse(fallback.json), replicas())
+      : route.fromAnySource()
   },
   async rpc_modules(route, { forwarder, limits, lists }) {
     const offered = await forwarder.request({ method: 'rpc_modules', isOptional: true }, limits)

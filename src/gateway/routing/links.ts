@@ -388,3 +388,11 @@ function otherFeed(member: Member, ours: Identity): string | undefined {
     return `belongs to generation ${member.generation}, but the other members belong to ${ours.generation}: a gateway needs --control to use both`
   return undefined
 }
+
+/** Lists the links to the replicas that follow the served feed. */
+export function replicasOfFeed(links: Pick<Links, 'identity' | 'all'>): readonly Link[] {
+  const identity = links.identity()
+  return links
+    .all('replica')
+    .filter(({ member }) => identity === undefined || feedOf(member) === feedOf(identity))
+}

@@ -60,6 +60,11 @@ export function mayHaveMore(
 
   // Ignore the block of a fee history, because that is the newest block that it reads, and not the oldest.
   const block = method === 'eth_feeHistory' ? undefined : need.blocks[0]?.number
+  // A replica may lack old state that its status claims: its trie's history is shorter, a chunk is damaged, or it has
+  // just withdrawn a segment.
+  const isClaimed = reason === 'old_state' && block !== undefined && own.historyFrom <= block
+  if (isClaimed && other.isWhole && other.historyFrom <= block) return true
+
   // For the lookup of a transaction, ignore a difference of a few blocks. A replica whose last status is a
   // block old seems to have one block more, so each poll for a receipt could otherwise visit every such
   // replica.

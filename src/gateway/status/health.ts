@@ -218,15 +218,18 @@ export class Health {
   }
 
   /**
-   * Returns a reason if another replica is ready with the full state, but the one in this process is not. A
-   * rollout must then wait. Without such a replica, failing would only leave callers without any gateway.
+   * Returns a reason if another replica is ready with the full state and its history, but the one in this process is
+   * not. A rollout must then wait. Without such a replica, failing would only leave callers without any gateway.
    */
   #whyReplicaLags(): string | undefined {
-    const complete = this.#responsive('replica').filter(
-      (link) => link.lastStatus()?.status.phase === 'ready' && hasFullState(link),
-    )
+    const complete = this.#responsive('replica').filter((link) => {
+      const { phase, conditions = [] } = link.lastStatus()?.status ?? {}
+      // Do not wait for history before the feed is upgraded, because none is copied until then.
+      const isCopying = conditions.includes('history/single-copy') && !conditions.includes('feed/old-schema')
+      return phase === 'ready' && hasFullState(link) && !isCopying
+    })
     if (complete.length === 0 || complete.some(({ isLocal }) => isLocal)) return undefined
-    return 'the replica in this process is not ready with the full state, but another is'
+    return 'the replica in this process is not ready with the full state and its history, but another is'
   }
 
   /** Returns how the served head exceeds a maximum lag, or undefined if it does not. */

@@ -16,6 +16,7 @@ import type {
   StopReport,
   UntrustedRules,
 } from '#cluster/link/codec/master-status.ts'
+import { RECORD_VERSIONS_READ } from '#cluster/net/versions.ts'
 import { feedPositionOf } from '#gateway/head/leases/messages.ts'
 import type { GroupStatus } from '#gateway/head/group-status.ts'
 import { masterStatus } from '#gateway/forward/master-selector.ts'
@@ -32,6 +33,8 @@ export interface GatewayStatus {
   /** Present while `/ready` fails. */
   readonly notReadyReason?: string | undefined
   readonly isDraining?: boolean | undefined
+  /** The newest feed record version of its release. Absent in the status of release 0.4.0. */
+  readonly recordVersion?: number
   /** Time since the gateway started. */
   readonly upSeconds: number
   readonly cluster: string | null
@@ -138,6 +141,8 @@ export interface ReplicaSummary
    * (docs/internals/replica.md#state-sync).
    */
   readonly hasPartialState: boolean
+  /** The oldest block whose state it serves. Absent while it is unreachable, and if it holds no state. */
+  readonly stateFrom?: number
   /** Present if it stores only this part of the chain. */
   readonly holds?: Part
   /** Present if it never copies the full state (`--state on-demand`). */
@@ -206,6 +211,7 @@ export function describeGateway(inputs: StatusInputs): GatewayStatus {
     service: inputs.service,
     notReadyReason: inputs.notReadyReason,
     isDraining: inputs.isDraining,
+    recordVersion: RECORD_VERSIONS_READ.to,
     upSeconds: times.upSeconds(),
     cluster: identity?.cluster ?? null,
     chainId: identity?.chainId ?? null,
@@ -280,6 +286,7 @@ function describeReplica(address: string, inputs: StatusInputs, highest: number)
     ...(link?.member.holds && { holds: link.member.holds }),
     ...(link?.member.isOnDemand && { isOnDemand: true }),
     hasPartialState: status?.hasPartialState === true,
+    ...(status && link?.member.holds !== 'index' && { stateFrom: status.historyFrom }),
     ...(status?.hasPartialState && {
       chainFrom: status.backfilledFrom ?? status.chainFrom,
       syncProgress: status.syncProgress,

@@ -14,16 +14,13 @@ import {
   jsonNumber,
   jsonObject,
 } from '#ethereum/chain/codec/json-fields.ts'
-import { codeFromRethJson } from '#ethereum/chain/codec/reth-bytecode.ts'
+import { codeFromRethJson, isWipedStatus } from '#ethereum/chain/codec/reth-bytecode.ts'
 import type { AccountClaim } from '#ethereum/chain/proof/claims.ts'
 import { EMPTY_CODE_HASH } from '#ethereum/chain/state-view.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { bigintTo, equalBytes, toHex } from '#base/lib/bytes.ts'
 import type { ExecutionClient } from './client.ts'
 import { decodeState, fetchCodes } from './fetch-proofs.ts'
-
-/** The values of reth's `AccountStatus` that mean that the account's storage was wiped. */
-const WIPED_STATUSES: readonly unknown[] = ['Destroyed', 'DestroyedChanged', 'DestroyedAgain']
 
 /** An account of an outcome. `needsCode` is true if it has new code that the outcome omits, or has in an unknown form. */
 export interface OutcomeAccount {
@@ -112,7 +109,7 @@ function claimOf(text: string, account: JsonObject, contracts: JsonObject): Outc
     codeHash,
     code,
     slots: new Map(slots),
-    isWiped: WIPED_STATUSES.includes(account['status']),
+    isWiped: isWipedStatus(account['status']),
   }
   return { claim, needsCode: isNewCode && code === undefined }
 }

@@ -152,13 +152,18 @@ class Backfill {
    * Returns the number of the block down to which the store is to be filled. That is the highest of three
    * limits: the block above one that cannot be proven, the start of the window and, if only gaps are filled,
    * the newest block that a reset has retained. Without such a block there is no gap, so the third limit is
-   * the store's oldest block (`chainFrom`).
+   * the store's oldest block (`chainFrom`). The last two limits yield to the blocks that the state history needs.
    */
   readonly #oldestWanted = (storeView: StoreView): number =>
     Math.max(
       this.#oldestMin,
-      oldestWanted(this.#window(), storeView, this.#deps.store),
-      this.#fillsOnlyGaps ? (storeView.retainedTo() ?? storeView.chainFrom) : 0,
+      Math.min(
+        this.#deps.sharedStatus.historyBlocksFrom(),
+        Math.max(
+          oldestWanted(this.#window(), storeView, this.#deps.store),
+          this.#fillsOnlyGaps ? (storeView.retainedTo() ?? storeView.chainFrom) : 0,
+        ),
+      ),
     )
 
   constructor(
@@ -238,7 +243,11 @@ class Backfill {
       failures.push({ ...failure, reason: `${master}: ${failure.reason}` })
     }
 
-    return this.#fail(next, combineFailures(failures))
+    // Do without the oldest block of the state history, which is the feed's start block, if no node supplies it.
+    const isOptional = this.#fillsOnlyGaps && missing.left === 1 && missing.gap === 1
+    if (!isOptional) return this.#fail(next, combineFailures(failures))
+    this.#oldestMin = missing.oldest
+    return 0
   }
 
   /** Forgets the refusals that have timed out, or that concern only blocks below `next`. */

@@ -6,7 +6,7 @@
 import type { BlockRange, BlockSource } from '#cluster/link/codec/state-sync.ts'
 import { Channel, type ChannelMailbox, crashOnBug, type NoMethods } from '#base/io/channel.ts'
 import { orAborted } from '#base/lib/abort.ts'
-import type { Received } from './peer-blocks.ts'
+import type { Received } from './peer-ranges.ts'
 
 /**
  * How many fetched ranges are remembered, so that `reject` can blame the sender of a block that fails

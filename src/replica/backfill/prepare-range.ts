@@ -8,12 +8,14 @@ import { LRUCache } from 'lru-cache'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import type { BlockFrame } from '#ethereum/chain/block/frame.ts'
 import { type ChainConfig, MISMATCH_KEY } from '#ethereum/chain/fork/rules.ts'
+import type { Part } from '#ethereum/chain/part.ts'
 import type { Clock } from '#base/io/clock.ts'
 import type { Compressor } from '#base/io/compress.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { FaultCode } from '#base/lib/fault-codes.ts'
 import type { BlockRange } from '#cluster/link/codec/state-sync.ts'
 import { type OlderRows, olderRows } from '#store/rows/older-rows.ts'
+import { withoutBody } from '#store/rows/trim-frame.ts'
 import {
   blobPricesOf,
   type CallClient,
@@ -62,6 +64,8 @@ export interface PrepareDeps {
   readonly config: Pick<ChainConfig, 'rulesAt'>
   readonly compress: Compressor
   readonly clock: Clock
+  /** The part of the chain that the store holds. */
+  readonly holds?: Part | undefined
 }
 
 /** Creates the function that prepares ranges, which may be called concurrently. It reports a Fault as `failure`. */
@@ -91,11 +95,11 @@ export function createRangePreparer(deps: PrepareDeps): (job: RangeJob) => Promi
   }
 
   return (job) => {
-    if (job.kind === 'client') return prepareAll(job.count, fromClient(job), deps.compress)
+    if (job.kind === 'client') return prepareAll(job.count, fromClient(job), deps)
 
     const frameAt = async (index: number) =>
       verifyReplicaBlock(job.frames[index] as Uint8Array, deps.compress)
-    return prepareAll(job.count, frameAt, deps.compress)
+    return prepareAll(job.count, frameAt, deps)
   }
 }
 
@@ -103,7 +107,7 @@ export function createRangePreparer(deps: PrepareDeps): (job: RangeJob) => Promi
 async function prepareAll(
   count: number,
   frameAt: (index: number) => Promise<BlockFrame>,
-  compress: Compressor,
+  { compress, holds }: PrepareDeps,
 ): Promise<PreparedRange> {
   const blocks: OlderRows[] = []
   let next = 0
@@ -115,7 +119,8 @@ async function prepareAll(
     while (next < end && bytes < RANGE_BYTES_MAX) {
       const index = next++
       try {
-        const rows = olderRows(await frameAt(index), compress)
+        const frame = await frameAt(index)
+        const rows = olderRows(holds === 'state' ? withoutBody(frame) : frame, compress)
         blocks[index] = rows
         bytes += rows.packed.length
       } catch (error) {

@@ -42,6 +42,10 @@ export const REPLICA_CONDITIONS = [
   'trie/stalled',
   'backfill/stalled',
   'backfill/pruned',
+  'history/single-copy',
+  'history/damaged',
+  'history/import-stopped',
+  'feed/old-schema',
 ] as const satisfies readonly ConditionCode[]
 export type ReplicaCondition = (typeof REPLICA_CONDITIONS)[number]
 

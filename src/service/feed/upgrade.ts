@@ -27,7 +27,7 @@ export async function readClusterAndSchema(log: RecordLog): Promise<Pick<FeedRec
 }
 
 /**
- * Checks that all replicas and masters known to the gateways can read `schema`.
+ * Checks that the gateways, and all replicas and masters known to them, support `schema`.
  *
  * @returns the reason to reject the upgrade, or undefined if it is safe
  */
@@ -42,6 +42,10 @@ export function findUpgradeBlocker(
   const foreign = statuses.find((status) => status.cluster !== cluster)
   if (foreign !== undefined)
     return `a gateway serves cluster ${foreign.cluster ?? '(not known yet)'}, but the feed belongs to ${cluster}: check --gateway`
+
+  const oldGateway = statuses.find(({ recordVersion = 0 }) => recordVersion < schema)
+  if (oldGateway !== undefined)
+    return `the gateway ${oldGateway.id} runs an earlier release: upgrade it first`
 
   const members = statuses.flatMap(({ replicas, masters }) => [...replicas, ...masters])
   const unreachable = members.find(({ recordVersion }) => recordVersion === null)

@@ -354,20 +354,18 @@ function chooseStateMode(
  * case, as a fallback for the listed locations.
  *
  * A replica without `--snapshots` does so if `--state` is `from-replicas` and `--state-from` is not set. The
- * exceptions are replicas that cannot use a snapshot: one that keeps all state history, and one with `--serve
- * index`, which stores no state.
+ * exception is one with `--serve index`, which stores no state.
  */
 async function shouldDiscoverSnapshots(
   configured: ConfiguredOptions,
   { member, untilMs }: { readonly member: Member; readonly untilMs: number },
   runtime: Runtime,
 ): Promise<boolean> {
-  const { snapshots, stateFrom, stateMode, horizon } = configured
+  const { snapshots, stateFrom, stateMode } = configured
   const isRequested =
     snapshots.includes(GOSSIP_LOCATION) || (snapshots.length > 0 && configured.genesisPath === undefined)
   const isDefault = snapshots.length === 0 && stateFrom.length === 0 && stateMode === 'from-replicas'
-  const canUseSnapshot = horizon.kind !== 'all' && configured.serve !== 'index'
-  const mayUseSnapshot = isRequested || (isDefault && canUseSnapshot)
+  const mayUseSnapshot = isRequested || (isDefault && configured.serve !== 'index')
   if (!mayUseSnapshot) return false
 
   await waitForMembers({ member, untilMs }, runtime)

@@ -140,10 +140,11 @@ async function advanceRepair(path: string, options: RepairOptions, deps: RepairD
   // published a commit's `sequence` number, or has run out of disk space. Neither happens to an empty store
   // without a source.
   const hasSource = copied > 0 && (status.sequence() > 0 || status.conditions().includes('store/disk-low'))
-  // An archive is a store that keeps all state history. Keep its damaged files unless the feed is untrimmed,
-  // because nothing else can restore that history. Discarding it is left to the operator.
+  // An archive is a store that keeps all state history. Keep its damaged files unless the feed is untrimmed or
+  // that history is sealed, because nothing else can restore it. Discarding it is left to the operator.
   const isArchive = options.horizon.kind === 'all' && path === join(options.dataPath, 'store')
-  const canBeRefilled = hasSource && (!isArchive || status.feedRetention()?.first === 0)
+  const isSealed = Number.isFinite(status.historyBlocksFrom())
+  const canBeRefilled = hasSource && (!isArchive || isSealed || status.feedRetention()?.first === 0)
   if (canBeRefilled) await Promise.allSettled(setAsideFiles(path).map((file) => rm(file)))
 
   if (status.isReady() && copied === 1 && setAsideFiles(path).length === 0)

@@ -23,7 +23,7 @@ const POLL_INTERVAL_MS = 1_000
 /**
  * Backfills older blocks from other replicas and from masters, in the background.
  *
- * Without `--block-history`, it only closes a hole in the store's blocks. A store that starts over at a newer
+ * Without `--block-history`, it fetches only the blocks of the state history, and closes a hole. A store that starts over at a newer
  * block keeps its old blocks, up to `retainedTo`, and lacks those in between.
  */
 export function startBackfill(
@@ -38,7 +38,11 @@ export function startBackfill(
   const { store, sharedStatus, clock } = deps
   const fillsOnlyGaps = !wantsBackfill(options)
   const hasGap = (): boolean =>
-    sharedStatus.isReady() && withView(store, (view) => view.retainedTo() !== undefined)
+    sharedStatus.isReady() &&
+    withView(
+      store,
+      (view) => view.retainedTo() !== undefined || sharedStatus.historyBlocksFrom() < view.chainFrom,
+    )
 
   const workers = createBackfillThreads(options, deps, scope)
   const masters = (): readonly string[] => deps.found?.().masters ?? options.masters

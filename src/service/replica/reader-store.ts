@@ -10,6 +10,7 @@ import type { Scope } from '#base/lib/scope.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { RepositoryOptions } from '#cluster/snapshot/options.ts'
 import { openStore } from '#store/open-store.ts'
+import { openSealedReader } from '#service/snapshot/sealed-history.ts'
 import { openBaseReader } from './missing-state.ts'
 import { openSyncedStateReader } from './synced-state.ts'
 
@@ -30,6 +31,7 @@ export function storeOpener(
   // Open the other sources of base state: the database that state sync fills, and the chunks of a snapshot.
   const copy = openSyncedStateReader(options, scope)
   const chunks = openChunkReader(options, scope)
+  const openChain = openSealedReader(options, scope)
 
   return () => {
     const kv = openWatched({ path: join(options.dataPath, 'store'), mode: 'reader', durable: false })
@@ -40,6 +42,6 @@ export function storeOpener(
     // A cache size of 0 also turns off this thread's cache of storage slots, which otherwise has its default
     // size.
     const cachedSlotsMax = options.cacheBytes === 0 ? 0 : undefined
-    return openStore(kv, { compress: createZstd(), copy, chunks, base, cachedSlotsMax })
+    return openStore(kv, { compress: createZstd(), copy, chunks, base, cachedSlotsMax, openChain })
   }
 }

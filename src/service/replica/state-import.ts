@@ -39,6 +39,7 @@ import { withView, type Store } from '#store/store.ts'
 import { importPaths, openSyncedStateReader, syncedStatePath } from './synced-state.ts'
 import { dataFile } from '#store/lmdb/data-file.ts'
 import { repairReason } from '#store/lmdb/set-aside.ts'
+import { setImportAllowed } from '#service/snapshot/sealed-history.ts'
 import { replaceFile } from '#base/io/node/disk/small-file.ts'
 import { syncDirectory } from '#base/io/node/disk/make-directory.ts'
 
@@ -67,6 +68,18 @@ export const stateImportOptions = {
 } as const satisfies OptionTable
 
 type Values = OptionValues<typeof stateImportOptions>
+
+/** Lets a replica import the state history that its window lacks. @throws Fault state-import/*, snapshot/storage */
+export async function allowHistoryImport(values: Values): Promise<void> {
+  installPrebuiltWasm()
+  await using scope = openScope('state import')
+
+  openReplicaStore(values, scope)
+  await setImportAllowed(values, true)
+  printLine(
+    'this replica may now import the state history that its window lacks: drover status shows the progress',
+  )
+}
 
 /** Imports the dump in `directory`, and waits until a running replica has loaded it. @throws Fault state-import/* */
 export async function importState(directory: string, values: Values): Promise<void> {

@@ -18,40 +18,49 @@ export function spawnWriterThreads(
   const { options } = data
   const spawnWriter = (
     spec: Omit<ThreadSpec, 'data'>,
-    backfillPort?: MessagePort,
-    stateSyncPort?: MessagePort,
+    ports: Pick<ApplierThreadData, 'backfillPort' | 'historyPort' | 'stateSyncPort'>,
   ): Thread => {
     const meterPort = meter.connectThread()
     return spawnThread(scope, {
       ...spec,
-      data: { ...data, meterPort, backfillPort, stateSyncPort } satisfies ApplierThreadData,
-      transfer: [meterPort, backfillPort, stateSyncPort].filter((port) => port !== undefined),
+      data: { ...data, meterPort, ...ports } satisfies ApplierThreadData,
+      transfer: [meterPort, ...Object.values(ports)].filter((port) => port !== undefined),
     })
   }
 
-  // The state sync thread is needed to download state, to fetch old blocks, or to serve old blocks to other
+  // The state sync thread is needed to download state, to seal its history, to fetch old blocks, or to serve old blocks to other
   // replicas. A replica serves them if it finds members by gossip (`found`), did not start from a genesis
   // file, and is not a master's local store.
   const servesBlocks =
     options.found !== undefined && options.genesisPath === undefined && !options.isLocalStore
-  const needsStateSyncThread = downloadsState(options) || wantsBackfill(options) || servesBlocks
+  const needsStateSyncThread =
+    downloadsState(options) || wantsBackfill(options) || servesBlocks || sealsHistory(options)
   const backfill = needsStateSyncThread ? new MessageChannel() : undefined
+  const history = sealsHistory(options) ? new MessageChannel() : undefined
   const stateSyncThread =
     backfill &&
     spawnWriter(
       { name: 'state-sync', entry: new URL('./workers/state-sync.ts', import.meta.url) },
-      backfill.port1,
+      { backfillPort: backfill.port1, historyPort: history?.port1 },
     )
 
   const applier = spawnWriter(
     { name: 'applier', entry: new URL('./workers/applier.ts', import.meta.url) },
-    backfill?.port2,
-    stateSyncThread && syncsState(options) ? portTo(stateSyncThread) : undefined,
+    {
+      backfillPort: backfill?.port2,
+      historyPort: history?.port2,
+      stateSyncPort: stateSyncThread && syncsState(options) ? portTo(stateSyncThread) : undefined,
+    },
   )
   return { applier, stateSyncThread }
 }
 
-/** Checks whether the state sync thread has state or a snapshot to download. Otherwise it only exchanges old blocks. */
+/** Checks whether the store's state history belongs to the cluster, and so is sealed and copied. */
+export function sealsHistory({ serve, isOnDemand, isLocalStore }: ApplierThreadData['options']): boolean {
+  return serve !== 'index' && !isOnDemand && !isLocalStore
+}
+
+/** Checks whether the state sync thread has state or a snapshot to download. */
 export function downloadsState(options: ApplierThreadData['options']): boolean {
   return syncsState(options) || (usesSnapshots(options) && !options.isOnDemand)
 }

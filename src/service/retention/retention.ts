@@ -21,14 +21,17 @@ import { type ReplicaOptions, replicaOptions } from '#replica/rpc/options.ts'
 import { blocksToPrune } from '#replica/sync/follow/block-history.ts'
 import type { Shortage } from '#replica/sync/follow/disk-share.ts'
 import { oldestRetained, sizeLimitOf } from '#replica/sync/follow/state-history.ts'
+import { bytesOf } from '#store/chunks/manifest.ts'
 import { formatValue } from '#service/options/format.ts'
 import { isGiven, type Origin } from '#service/options/parse.ts'
+import { setImportAllowed } from '#service/snapshot/sealed-history.ts'
 import { type Store, withView } from '#store/store.ts'
 
 const RETENTION_FILE = 'retention'
 /** The share by which a store may exceed its window merely because pruning lags. */
 const PRUNING_LAG_SHARE = 0.02
 const ALL: Horizon = { kind: 'all' }
+const DEFAULT_STATE_WINDOW = parseHorizon(replicaOptions.horizon.default) as Horizon
 const HISTORY_OPTIONS = [
   ['stateHistory', '--state-history'],
   ['blockHistory', '--block-history'],
@@ -60,6 +63,7 @@ interface Directory {
   readonly dataPath: string
   readonly serve: string
   readonly isOnDemand?: true
+  readonly isLocalStore?: true
 }
 
 /**
@@ -110,6 +114,13 @@ export async function settleRetention(
     if (to.kind === 'all' && given[history] === undefined)
       log.info('this store keeps all of its history: set the option to limit its size', { option })
   }
+
+  // A window that the operator has just chosen may start an import. One that an older store already had may not.
+  const isChosen =
+    given.stateHistory !== undefined &&
+    (recorded ? !isDeepStrictEqual(recorded.stateHistory, given.stateHistory) : isNew)
+  if (isChosen && !directory.isLocalStore && kindOf(directory) === 'all')
+    await setImportAllowed(directory, !isDeepStrictEqual(given.stateHistory, DEFAULT_STATE_WINDOW))
 
   if (!isDeepStrictEqual(retention, recorded)) await writeRetention(directory, retention)
   return retention
@@ -176,7 +187,7 @@ function inferRetention(
   const blockHistory = orAll('blockHistory', defaultBlockWindow(serve, store))
 
   return {
-    stateHistory: orAll('stateHistory', parseHorizon(replicaOptions.horizon.default) as Horizon),
+    stateHistory: orAll('stateHistory', DEFAULT_STATE_WINDOW),
     blockHistory,
     ...(isNew && blockHistory.kind !== 'all' && { fitsDisk: true }),
     backfills: false,
@@ -188,7 +199,8 @@ function inferRetention(
 function wouldShorten(store: Store, history: History, window: Horizon): boolean {
   if (store.identity() === undefined) return false
 
-  return withView(store, (view) => {
+  return withView(store, (stored) => {
+    const view = { ...stored, historyFrom: Math.min(stored.historyFrom, stored.sealed?.from ?? Infinity) }
     const head = view.heads.head.number
     // A store that is starting over has no blocks to measure.
     if (view.chainFrom > head) return false
@@ -198,7 +210,7 @@ function wouldShorten(store: Store, history: History, window: Horizon): boolean 
     const kept = isState
       ? oldestRetained(window, view, store.historyBytes)
       : (blocksToPrune(window, view, store) ?? oldest)
-    const bytes = isState ? store.historyBytes() : store.blockBytes()
+    const bytes = isState ? store.historyBytes() + bytesOf(view.sealedChain()) : store.blockBytes()
     const bytesMax = sizeLimitOf(window) ?? Number.POSITIVE_INFINITY
 
     return kept - oldest > PRUNING_LAG_SHARE * (head - oldest) || bytes > (1 + PRUNING_LAG_SHARE) * bytesMax

@@ -33,10 +33,15 @@ import { collectFault } from '#cluster/snapshot/repository/repository.ts'
 import { openWithReadRetries } from '#cluster/snapshot/repository/retry.ts'
 import { notReady } from '#cluster/snapshot/create/pinned-block.ts'
 import { type TakeDeps, takeSnapshot } from '#cluster/snapshot/create/take.ts'
-import { allBlobsOf, bytesOf, type Manifest } from '#store/chunks/manifest.ts'
+import { allBlobsOf, bytesOf, type Manifest, type SealedSegment, segmentsOf } from '#store/chunks/manifest.ts'
 import { openStore } from '#store/open-store.ts'
 import { withView, type Store } from '#store/store.ts'
 import { keepOption, scheduleOptions } from '#service/options/roles/snapshot.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { isOutsideLength, sizeLimitOf } from '#replica/sync/follow/state-history.ts'
+import { readRetention } from '#service/retention/retention.ts'
+import { bottomOf, chainBelow } from '#store/sealed/segment.ts'
+import { openSealedChunks } from './sealed-history.ts'
 import {
   pruneAndReport,
   commonOptions,
@@ -136,6 +141,7 @@ async function create(values: Values & Origins<'trim'>, task: SnapshotTask): Pro
   const kv = openWatched({ path, mode: 'reader', durable: false, access: 'random' })
   scope.defer(() => kv.close())
   const copy = openSyncedStateReader(values, scope)
+  const chunks = openChunkReader(values, scope)
   const store = openStore(kv, { compress: task.compress, copy })
   const identity = store.identity()
   if (identity === undefined) throw notReady('the store is still empty')
@@ -162,9 +168,14 @@ async function create(values: Values & Origins<'trim'>, task: SnapshotTask): Pro
     copy,
     store,
     base: openLocalChunks(values).withFallback(repository),
-    chunks: openChunkReader(values, scope),
+    chunks,
     scratch: openScratch(join(values.dataPath, 'snapshot-scratch'), scope, floorOf('scratch', values)),
     accuse: (reason) => recordAccusation(values.dataPath, reason),
+    sealed: {
+      store: openStore(kv, { compress: task.compress, copy, chunks }),
+      repository: openSealedChunks(values),
+      isWanted: wantedBy(values.dataPath, store, task.log),
+    },
     holdHistory: holdReplica(values.dataPath, scope),
     feed,
     checkpointAt: feed && (await prepareCheckpoint(values, store, { ...task, feed })),
@@ -184,18 +195,35 @@ interface RunSummary {
 
 /** Prints the size of a new snapshot, and how much of it is new. */
 function printCreated(snapshot: Manifest, { existedBefore, elapsedMs }: RunSummary): void {
-  const { history = [] } = snapshot
+  const { history = [], stateHistory } = snapshot
+  const segments = segmentsOf(snapshot)
   const blobs = allBlobsOf(snapshot)
   const added = [
     ...blobs.filter((one) => !existedBefore(one)),
-    ...history.filter(({ index }) => !existedBefore(index)),
+    ...segments.filter(({ index }) => !existedBefore(index)),
   ]
-  const sizes = `${formatSize(bytesOf([...blobs, ...history]))}, of which ${formatSize(bytesOf(added))} are new`
+  const sizes = `${formatSize(bytesOf([...blobs, ...segments]))}, of which ${formatSize(bytesOf(added))} are new`
 
   printLine(
     `created and verified snapshot ${shortId(snapshot)} of block ${snapshot.block.number}: ${sizes} (${formatDuration(elapsedMs)})`,
   )
   if (history.length > 0) printLine(`it includes ${countBlocks(history)} blocks from before the feed`)
+  if (stateHistory)
+    printLine(
+      `it includes the state history from block ${bottomOf(chainBelow(stateHistory, snapshot.block.number))}`,
+    )
+}
+
+/** Returns a test of whether a segment is within the state history window of the replica in a directory. */
+function wantedBy(dataPath: string, store: Store, log: SnapshotTask['log']) {
+  const window = readRetention({ dataPath, serve: 'all' }, log)?.stateHistory ?? { kind: 'all' }
+  return (segment: SealedSegment, newerBytes: number): boolean => {
+    const head = withView(store, (view) => view.header(view.heads.head.number) as Header)
+    return (
+      !isOutsideLength(segment, window, head) &&
+      newerBytes + segment.bytes <= (sizeLimitOf(window) ?? Infinity)
+    )
+  }
 }
 
 /**

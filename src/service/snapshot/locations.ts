@@ -243,8 +243,11 @@ export function openChunkReader(
  * Returns a function that reports a missing chunk to the chunk fetcher's thread, at most about once a second
  * per chunk.
  */
-function createMissingChunkReporter(scope: Pick<Scope, 'defer'>): (name: string) => void {
-  let channel: BroadcastChannel | undefined = new BroadcastChannel(MISSING_CHUNKS_CHANNEL)
+export function createMissingChunkReporter(
+  scope: Pick<Scope, 'defer'>,
+  channelName = MISSING_CHUNKS_CHANNEL,
+): (name: string) => void {
+  let channel: BroadcastChannel | undefined = new BroadcastChannel(channelName)
   scope.defer(() => {
     channel?.close()
     channel = undefined
@@ -260,9 +263,9 @@ function createMissingChunkReporter(scope: Pick<Scope, 'defer'>): (name: string)
 }
 
 /** Returns a live set of the chunks that other threads have reported missing. */
-export function collectMissingChunks(scope: Scope): Set<string> {
+export function collectMissingChunks(scope: Scope, channelName = MISSING_CHUNKS_CHANNEL): Set<string> {
   const missing = new Set<string>()
-  const channel = new BroadcastChannel(MISSING_CHUNKS_CHANNEL)
+  const channel = new BroadcastChannel(channelName)
   channel.onmessage = ({ data }) => missing.add(data as string)
   scope.defer(() => channel.close())
   return missing

@@ -105,12 +105,12 @@ export function startSnapshotSync(
     // Never restore into a store that readers may already have opened. They open it once the applier has
     // published a commit's sequence number.
     if (sharedStatus.sequence() > 0) return
-    if (options.horizon.kind === 'all') {
-      log.info(
-        'archive replica skips automatic restore because snapshots have no state history: see drover snapshot restore',
-      )
-      return
-    }
+
+    // An archive replays an untrimmed feed, which has all history even if a snapshot does not. Nor does it give up a
+    // store whose history is not sealed.
+    const isUnsealed = store.identity() !== undefined && withView(store, (view) => view.sealed === undefined)
+    if (options.horizon.kind === 'all' && (isUnsealed || (await feed.bounds()).first === 0))
+      return log.info('archive replica skips automatic restore, which could shorten its state history')
 
     // A peer serves only a few replicas at once. Wait for a turn indefinitely, because a restore that gave up
     // would have to start over.

@@ -9,6 +9,10 @@ import { openRefillable } from '#service/repair/open-refillable.ts'
 import { recordRestoredRetention } from '#service/retention/retention.ts'
 import { createSpaceClaim } from '#base/io/node/disk/free-space.ts'
 import { fetchChunks } from '#cluster/snapshot/restore/fetch.ts'
+import { copySegment } from '#cluster/snapshot/repository/history.ts'
+import { Catalog } from '#replica/history/catalog.ts'
+import { chainBelow } from '#store/sealed/segment.ts'
+import { openSealedChunks } from './sealed-history.ts'
 import { restoreHistory } from '#cluster/snapshot/restore/history.ts'
 import { storeBlocks } from '#cluster/snapshot/restore/rebase.ts'
 import { type RestoreDeps, restoreStore } from '#cluster/snapshot/restore/restore.ts'
@@ -18,7 +22,7 @@ import { withView, type Store, type StoreWriter } from '#store/store.ts'
 import { commonOptions, type SnapshotTask } from './task.ts'
 import type { OptionValues } from '#base/lib/options.ts'
 
-/** Restores a snapshot, with its block history, into the data directory of a stopped replica. */
+/** Restores a snapshot, with its block history and its state history, into the data directory of a stopped replica. */
 export async function restoreReplica(
   snapshot: Manifest,
   values: OptionValues<typeof commonOptions & typeof floorOptions> & {
@@ -43,6 +47,19 @@ export async function restoreReplica(
   if (snapshot.history && locationKind(task.repository.first.address) === 'peer')
     printLine('a peer serves blocks from before the feed only to a running replica with --block-history')
   else await restoreHistory(snapshot, { ...task, store, signal: task.scope.signal })
+
+  // A peer has the segments in its own history, from which the replica copies them once it runs.
+  const catalog = new Catalog(openSealedChunks(values, { writer: 'snapshot' }), task.clock)
+  const segments = locationKind(task.repository.first.address) === 'peer' ? [] : (snapshot.stateHistory ?? [])
+  for (const [i, segment] of segments.toReversed().entries()) {
+    await task.step('restoring state history', i / segments.length)
+    await copySegment(segment, { from: task.repository, to: catalog.repository })
+    await catalog.put(segment, 'served')
+  }
+  const chain = chainBelow(segments, snapshot.block.number).filter(
+    ({ last }) => last.number <= snapshot.block.number,
+  )
+  if (chain.length > 0) store.commit((writer) => writer.setSealed({ chain, from: 0 }))
 
   await recordRestoredRetention(values.dataPath, store, task.log)
 }

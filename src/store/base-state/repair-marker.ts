@@ -67,8 +67,10 @@ export function updateRepairMarker(tx: WriteTx, status: Status, change: Partial<
   const before = readRepairMarker(tx)
   const after = { ...before, ...change }
 
-  if (after.verdict !== before.verdict || isUnderRepair(after) !== isUnderRepair(before))
+  if (after.verdict !== before.verdict || isUnderRepair(after) !== isUnderRepair(before)) {
     status.repairedAt = status.heads.head.number
+    status.sealed = undefined
+  }
   putMarker(tx, after)
 }
 

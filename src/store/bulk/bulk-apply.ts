@@ -195,7 +195,9 @@ export class BulkRun implements BulkApply {
     const last = this.#last
     // Prune only one batch of history, and leave the rest to compaction. Pruning a long history here would
     // keep the store from being served for minutes.
-    this.#kv.write((tx) => prune(tx, { ...readStatus(tx), historyFrom: last.number }, ROWS_MAX))
+    this.#kv.write((tx) =>
+      prune(tx, { ...readStatus(tx), historyFrom: last.number, windowFrom: undefined }, ROWS_MAX),
+    )
     if (!this.#context.hasPartialState) this.#prunePreimages()
 
     return this.#kv.write((tx) => moveHead(tx, last, this.#context, change))
@@ -337,6 +339,7 @@ function moveHead(
   status.sequence += 1
   status.heads = { ...status.heads, head: last }
   status.historyFrom = last.number
+  status.windowFrom = undefined
   status.catchingUpTo = undefined
 
   change(storeWriter(tx, status, context))

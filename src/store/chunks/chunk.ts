@@ -27,6 +27,16 @@ const POINTER_BYTES = 12
 const FILTER_BITS_PER_KEY = 10
 const FILTER_PROBES = 4
 
+/** The length of the block number at the end of a versioned key. */
+export const VERSION_BYTES = 4
+
+/**
+ * What a chunk's index has beside its pointers. Bloom `filters` help if most lookups miss the chunk, and require
+ * hashed keys. With `versions`, each key ends in a block number that the filters ignore, and a pointer has its
+ * page's last key, so that it leads to the first row at or after any key.
+ */
+export type IndexKind = 'none' | 'filters' | 'versions'
+
 export type Checksum = (bytes: Uint8Array) => number
 
 /** A file of a snapshot, which is identified by its content. */
@@ -50,13 +60,9 @@ export class ChunkWriter {
   readonly #data: Level
   #first: Uint8Array | undefined
 
-  /**
-   * @param filters whether to add Bloom filters, which help if most lookups miss the chunk. They require
-   *   hashed keys.
-   */
-  constructor(checksum: Checksum, filters: 'filters' | 'none') {
+  constructor(checksum: Checksum, kind: IndexKind) {
     this.#checksum = checksum
-    this.#data = { rows: [], bytes: 0, pointers: [], hasFilters: filters === 'filters' }
+    this.#data = { rows: [], bytes: 0, pointers: [], kind }
   }
 
   /** Appends a row and returns the approximate size of the chunk in bytes. Keys must ascend. */
@@ -72,7 +78,7 @@ export class ChunkWriter {
     if (this.#first === undefined || last === undefined) return undefined
     this.#endPage(this.#data, last)
 
-    const index: Level = { rows: [], bytes: 0, pointers: [], hasFilters: false }
+    const index: Level = { rows: [], bytes: 0, pointers: [], kind: 'none' }
     for (const pointer of this.#data.pointers) this.#add(index, pointer)
     this.#endPage(index, last)
 
@@ -90,7 +96,8 @@ export class ChunkWriter {
     if (last !== undefined && level.bytes + bytes - shared > this.#bytesToBoundary()) {
       // To keep the index small, point to a data page with a short key that sorts between its last row and the next.
       const separator = row.key.slice(0, shared + 1)
-      const isUsable = level === this.#data && compareBytes(separator, row.key) < 0
+      const isUsable =
+        level === this.#data && level.kind !== 'versions' && compareBytes(separator, row.key) < 0
       this.#endPage(level, isUsable ? separator : last)
     }
 
@@ -109,7 +116,7 @@ export class ChunkWriter {
     const pointer = this.#write(level.rows)
     if (this.#bytesToBoundary() < ROOM_BYTES_MIN) this.#out.raw(new Uint8Array(this.#bytesToBoundary()))
 
-    level.pointers.push({ key, value: level.hasFilters ? withFilter(pointer, level.rows) : pointer })
+    level.pointers.push({ key, value: level.kind === 'none' ? pointer : withFilter(pointer, level) })
     level.rows = []
     level.bytes = 0
   }
@@ -130,7 +137,7 @@ interface Level {
   rows: Row[]
   bytes: number
   readonly pointers: Row[]
-  readonly hasFilters: boolean
+  readonly kind: IndexKind
 }
 
 /**
@@ -164,33 +171,38 @@ export function isPageOf(pointer: Uint8Array, page: Uint8Array, checksum: Checks
   return page.length === lengthOf(pointer) && checksum(page) === getU32(pointer, 8)
 }
 
-/** Returns false if the pointer's Bloom filter rules the key out. */
-export function mayContain(pointer: Uint8Array, key: Uint8Array): boolean {
+/** Returns false if the pointer's Bloom filter rules out the first `length` bytes of the key. */
+export function mayContain(pointer: Uint8Array, key: Uint8Array, length = key.length): boolean {
   if (pointer.length === POINTER_BYTES) return true
 
   for (let probe = 0; probe < FILTER_PROBES; probe++) {
-    const bit = bitOf(pointer, key, probe)
+    const bit = bitOf(pointer, hashOf(key, length, probe))
     if (((pointer[bit >>> 3] as number) & (1 << (bit & 7))) === 0) return false
   }
   return true
 }
 
 /** Returns the pointer `bare`, followed by a Bloom filter of the rows' keys. */
-function withFilter(bare: Uint8Array, rows: readonly Row[]): Uint8Array {
+function withFilter(bare: Uint8Array, { rows, kind }: Level): Uint8Array {
+  const ignored = kind === 'versions' ? VERSION_BYTES : 0
   const pointer = concatBytes(bare, new Uint8Array(Math.ceil((rows.length * FILTER_BITS_PER_KEY) / 8)))
   for (const { key } of rows)
     for (let probe = 0; probe < FILTER_PROBES; probe++) {
-      const bit = bitOf(pointer, key, probe)
+      const bit = bitOf(pointer, hashOf(key, key.length - ignored, probe))
       pointer[bit >>> 3] = (pointer[bit >>> 3] as number) | (1 << (bit & 7))
     }
   return pointer
 }
 
 /**
- * Returns the position in the pointer of the filter bit for one probe. It depends on both ends of the key,
- * because the slots of one contract share the account hash, and different contracts share slot hashes.
+ * Returns a key's hash for one probe of a filter. It depends on both ends of the key, because the slots of one
+ * contract share the account hash, and different contracts share slot hashes.
  */
-function bitOf(pointer: Uint8Array, key: Uint8Array, probe: number): number {
-  const hash = (getU32(key, 4 * probe) ^ getU32(key, key.length - 4 - 4 * probe)) >>> 1
+function hashOf(key: Uint8Array, length: number, probe: number): number {
+  return (getU32(key, 4 * probe) ^ getU32(key, length - 4 - 4 * probe)) >>> 1
+}
+
+/** Returns the position in the pointer of the filter bit for a hash. */
+function bitOf(pointer: Uint8Array, hash: number): number {
   return 8 * POINTER_BYTES + (hash % (8 * (pointer.length - POINTER_BYTES)))
 }

@@ -81,44 +81,16 @@ export function openLookups(deps: LookupDeps): (id: string) => ChunkReader {
 /** Creates the reader of a snapshot's layers, which are given from oldest to newest. */
 export function createLookup(layers: readonly Run[], deps: LookupDeps): ChunkReader {
   const newestFirst = layers.map(chunkFinder).reverse()
-  const cache = new Map<Chunk, OpenChunk>()
-  let pagesRead = 0
-
-  const openChunk = (chunk: Chunk): OpenChunk => {
-    let open = cache.get(chunk)
-    if (open === undefined) {
-      open = { name: chunkName(chunk.hash), root: fromHex(chunk.root), pages: new Map() }
-      cache.set(chunk, open)
-    }
-    return open
-  }
-
-  const indexPage = ({ name, pages }: OpenChunk, pointer: Uint8Array): Uint8Array | undefined => {
-    let page = pages.get(offsetOf(pointer))
-    if (page !== undefined) return page
-
-    page = readPage(name, pointer, deps)?.slice()
-    pagesRead++
-    if (pagesRead % CACHED_PAGES_MAX === 0) cache.clear()
-    if (page !== undefined) pages.set(offsetOf(pointer), page)
-    return page
-  }
+  const pages = new PageReader(deps)
 
   /** Returns the value of a key in a chunk, or undefined if the chunk has no row for the key. */
   const find = (chunk: Chunk, key: Uint8Array): Uint8Array | undefined | typeof MISSING => {
-    const open = openChunk(chunk)
-
-    // Descend through the root page and an index page to the pointer to the data page.
-    let pointer: Uint8Array | undefined = open.root
-    for (let level = 0; level < 2; level++) {
-      const page = indexPage(open, pointer)
-      pointer = page && findInPage(page, key, 'orNext')
-      if (pointer === undefined) return MISSING
-    }
+    const pointer = pages.pointer(chunk, key)
+    if (pointer === undefined) return MISSING
 
     // Skip reading the data page if the Bloom filter in its pointer rules the key out.
     if (!mayContain(pointer, key)) return undefined
-    const page = readPage(open.name, pointer, deps)
+    const page = pages.read(chunk, pointer)
     return page === undefined ? MISSING : findInPage(page, key, 'exact')
   }
 
@@ -194,6 +166,50 @@ interface OpenChunk {
   readonly root: Uint8Array
   /** Cached index pages, by offset. */
   readonly pages: Map<number, Uint8Array>
+}
+
+/** Reads the pages of chunks, and caches their root and index pages. Its results are undefined if a page is corrupt. */
+export class PageReader {
+  readonly #deps: LookupDeps
+  readonly #cache = new Map<Chunk, OpenChunk>()
+  #pagesRead = 0
+
+  constructor(deps: LookupDeps) {
+    this.#deps = deps
+  }
+
+  /** Descends through the root page and an index page to the pointer to the data page that may have a key. */
+  pointer(chunk: Chunk, key: Uint8Array): Uint8Array | undefined {
+    const open = this.#open(chunk)
+    const root = this.#indexPage(open, open.root)
+    const pointer = root && findInPage(root, key, 'orNext')
+    const index = pointer && this.#indexPage(open, pointer)
+    return index && findInPage(index, key, 'orNext')
+  }
+
+  read(chunk: Chunk, pointer: Uint8Array): Uint8Array | undefined {
+    return readPage(this.#open(chunk).name, pointer, this.#deps)
+  }
+
+  #open(chunk: Chunk): OpenChunk {
+    let open = this.#cache.get(chunk)
+    if (open === undefined) {
+      open = { name: chunkName(chunk.hash), root: fromHex(chunk.root), pages: new Map() }
+      this.#cache.set(chunk, open)
+    }
+    return open
+  }
+
+  #indexPage({ name, pages }: OpenChunk, pointer: Uint8Array): Uint8Array | undefined {
+    let page = pages.get(offsetOf(pointer))
+    if (page !== undefined) return page
+
+    page = readPage(name, pointer, this.#deps)?.slice()
+    this.#pagesRead++
+    if (this.#pagesRead % CACHED_PAGES_MAX === 0) this.#cache.clear()
+    if (page !== undefined) pages.set(offsetOf(pointer), page)
+    return page
+  }
 }
 
 /** Creates a binary search that returns the only chunk of a layer that can hold a key. */

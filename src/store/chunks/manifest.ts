@@ -13,22 +13,35 @@ import { Fault } from '#base/lib/fault.ts'
 import type { Blob, Chunk } from './chunk.ts'
 
 /** Format version of manifests and chunks. It is independent of the store's schema. */
-const SCHEMA = 2
+const SCHEMA = 3
+/** The version of a manifest without state history. Release 0.4.0 reads it, and refuses to prune beside any other. */
+const SCHEMA_WITHOUT_STATE_HISTORY = 2
 
 /** Chunks whose keys ascend from one to the next. */
 export type Run = readonly Chunk[]
 
-/** Consecutive blocks of a snapshot's history. */
+/** Consecutive blocks of a history. */
 export interface Segment {
   readonly first: number
   readonly last: BlockRef
   /** The total size of its chunks. */
   readonly bytes: number
-  /**
-   * The blob that lists the segment's chunks, as a `Run` in JSON. The chunks have the format of
-   * `Manifest.blocks`.
-   */
+  /** The blob that lists the segment's chunks, as a `Run` in JSON. */
   readonly index: Blob
+}
+
+/** The state history of consecutive finalized blocks (store/sealed/segment.ts). */
+export interface SealedSegment extends Segment {
+  /** The CRC-32C of its index, for readers that cannot wait for a hash. */
+  readonly checksum: number
+  /** The timestamps of its first and its last block, in seconds. */
+  readonly times: readonly [first: number, last: number]
+  /** The number of cleared storages and replaced codes that it does not have in full. */
+  readonly unknown: number
+  /** The ranges of its blocks that lie in a healed gap of the feed, whose state is not that of any block. */
+  readonly gaps: readonly (readonly [first: number, last: number])[]
+  /** The newest generation of the feed from which it has a block. */
+  readonly generation: number
 }
 
 export interface Manifest {
@@ -73,10 +86,12 @@ export interface Manifest {
    */
   readonly blocks: Run
   /**
-   * The blocks up to the feed's start block, ordered by `first`. Segments may overlap or leave gaps. A replica takes
-   * only as many as its `--block-history` asks for.
+   * The blocks up to the feed's start block, ordered by `first`, in chunks like those of `blocks`. Segments may
+   * overlap or leave gaps. A replica takes only as many as its `--block-history` asks for.
    */
   readonly history?: readonly Segment[] | undefined
+  /** The state history, ordered by `first`. It reaches at least the snapshot's block. */
+  readonly stateHistory?: readonly SealedSegment[] | undefined
   /** Hashes of the chunks that the newest blocks accessed, most used first. */
   readonly hot: readonly string[]
   /** The encoded join point (store/base-state/join-point.ts). */
@@ -107,7 +122,8 @@ export const chunkName = (hash: string): string => `chunks/${hash}`
 
 /** Encodes manifest fields as JSON with the current schema, and returns the bytes and their id. */
 export function encodeManifest(fields: object): { readonly id: string; readonly bytes: Uint8Array } {
-  const bytes = utf8(JSON.stringify({ schema: SCHEMA, ...fields }))
+  const schema = 'stateHistory' in fields && fields.stateHistory ? SCHEMA : SCHEMA_WITHOUT_STATE_HISTORY
+  const bytes = utf8(JSON.stringify({ schema, ...fields }))
   return { id: idOf(bytes), bytes }
 }
 
@@ -122,7 +138,7 @@ export function decodeManifest(id: string, bytes: Uint8Array): Manifest {
     throw new Fault('snapshot/damaged', `manifest ${id} is corrupt: its hash does not match its id`, { id })
 
   const { schema, ...fields } = objectIn(id, bytes)
-  if (schema === SCHEMA) return { ...fields, id } as Manifest
+  if (schema === SCHEMA || schema === SCHEMA_WITHOUT_STATE_HISTORY) return { ...fields, id } as Manifest
 
   throw new Fault(
     'snapshot/schema',
@@ -157,6 +173,11 @@ export function localBlobsOf(manifest: Draft): Blob[] {
 /** Lists every blob that a manifest references, including those of its trie, but not its history. */
 export function allBlobsOf(manifest: Draft): Blob[] {
   return [...blobsOf(manifest), ...Object.values(manifest.trie ?? {}).flat(2)]
+}
+
+/** Lists the segments of a snapshot's blocks and of its state history. */
+export function segmentsOf({ history = [], stateHistory = [] }: Draft): Segment[] {
+  return [...history, ...stateHistory]
 }
 
 /** Returns the total size of the blobs in bytes. */

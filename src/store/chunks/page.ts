@@ -18,9 +18,7 @@ export function encodePage(rows: readonly Row[], out = new ByteWriter()): ByteWr
     out.u8(key.length - shared)
     for (let i = shared; i < key.length; i++) out.u8(key[i] as number)
 
-    let length = value.length
-    for (; length >= 0x80; length >>>= 7) out.u8(length | 0x80)
-    out.u8(length)
+    out.varint(value.length)
     out.raw(value)
 
     before = key
@@ -67,6 +65,27 @@ export function findInPage(
 
     if (isAbove) return wanted === 'exact' ? undefined : valueAt(page, end)
     at = endOfValue(page, end)
+  }
+  return undefined
+}
+
+/** The key of the row that `findRowInPage` has reached. A key's length is stored in two parts of one byte each. */
+const reached = new Uint8Array(2 * 255)
+
+/** Returns the first row at or after `key`. Its key is valid until the next call, and its value is a view. */
+export function findRowInPage(page: Uint8Array, key: Uint8Array): Row | undefined {
+  // Invariant: the previous row sorts before the key, and shares `matched` bytes with it.
+  for (let at = 0, matched = 0; at < page.length; at = endOfValue(page, at)) {
+    const shared = page[at++] as number
+    const length = shared + (page[at++] as number)
+    for (let i = shared; i < length; i++) reached[i] = page[at++] as number
+    if (shared > matched) continue
+
+    matched = shared
+    while (matched < length && reached[matched] === key[matched]) matched++
+    const isBelow =
+      matched < key.length && (matched === length || (reached[matched] as number) < (key[matched] as number))
+    if (!isBelow) return { key: reached.subarray(0, length), value: valueAt(page, at) }
   }
   return undefined
 }

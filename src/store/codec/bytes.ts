@@ -64,6 +64,13 @@ export class ByteWriter {
     this.u32(Number(value & 0xffff_ffffn))
   }
 
+  /** Writes an unsigned 32-bit integer as LEB128. */
+  varint(value: number): void {
+    let rest = value
+    for (; rest >= 0x80; rest >>>= 7) this.u8(rest | 0x80)
+    this.u8(rest)
+  }
+
   raw(bytes: Uint8Array): void {
     const at = this.#claim(bytes.length)
     this.#bytes.set(bytes, at)
@@ -121,6 +128,14 @@ export class ByteReader {
 
   u64(): bigint {
     return (BigInt(this.u32()) << 32n) | BigInt(this.u32())
+  }
+
+  varint(): number {
+    for (let value = 0, weight = 1; ; weight *= 0x80) {
+      const byte = this.u8()
+      value += (byte & 0x7f) * weight
+      if (byte < 0x80) return value
+    }
   }
 
   raw(length: number): Uint8Array {

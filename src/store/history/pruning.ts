@@ -7,7 +7,7 @@
 import type { ReadTx, WriteTx } from '#base/io/storage/key-value.ts'
 import { getU32, u32 } from '#store/codec/bytes.ts'
 import { removeHistory, findPrunableRow } from './segments.ts'
-import { mergedTo, type Status } from '#store/meta.ts'
+import { mergedTo, type Status, trieHistoryFrom } from '#store/meta.ts'
 import { keyedPositions } from '#store/trie/block-trie.ts'
 
 type Seeks = Pick<ReadTx, 'seek'>
@@ -40,7 +40,7 @@ function oldRows(tx: Seeks, status: Readonly<Status>) {
   return [
     ['changes', () => oldestList(tx, 'changes', stateTo)],
     ['history', () => findPrunableRow(tx, stateTo)],
-    ['trieChanges', () => oldestList(tx, 'trieChanges', status.historyFrom)],
+    ['trieChanges', () => oldestList(tx, 'trieChanges', trieHistoryFrom(status))],
   ] as const
 }
 

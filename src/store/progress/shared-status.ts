@@ -68,6 +68,11 @@ const FIELDS = {
   stagedPermille: 40,
   stagedSeconds: 41,
   checkedFrom: 42,
+  historyConditions: 43,
+  historyBlocksFrom: 44,
+  awaitsHistory: 45,
+  importPermille: 46,
+  importSeconds: 47,
 } as const
 const FIELDS_BYTES = 8 * Object.keys(FIELDS).length
 /** The space for the id of the master that published a bad frame. A longer id is truncated. */
@@ -157,6 +162,7 @@ export interface SharedStatus {
   setTrieConditions(codes: readonly ConditionCode[]): void
   setBackfillConditions(codes: readonly ConditionCode[]): void
   setRepairConditions(codes: readonly ConditionCode[]): void
+  setHistoryConditions(codes: readonly ConditionCode[]): void
   /** The frame that has caused the condition `replica/bad-frame`, if any. */
   badFrame(): BadFrame | undefined
   setBadFrame(frame: BadFrame | undefined): void
@@ -186,6 +192,16 @@ export interface SharedStatus {
   /** The progress of a copy from other replicas, including its check, or undefined if none is staged. */
   stagedProgress(): DownloadProgress | undefined
   setStagedProgress(progress: DownloadProgress | undefined): void
+
+  /** The progress of this replica's import of old state history, or undefined if it runs none. */
+  importProgress(): DownloadProgress | undefined
+  setImportProgress(progress: DownloadProgress | undefined): void
+  /** The oldest block that the sealed state history needs in the store, or Infinity if it needs none. */
+  historyBlocksFrom(): number
+  setHistoryBlocksFrom(number: number | undefined): void
+  /** True while the replica may be copying state history that only one other member or snapshot has. */
+  awaitsHistory(): boolean
+  setAwaitsHistory(awaits: boolean): void
 
   /** True if the replica lacks the full state, but has a source from which to get it. */
   awaitsState(): boolean
@@ -252,7 +268,7 @@ export interface RejoinProgress {
 export const NO_REJOIN_PROGRESS: RejoinProgress = { feedHead: -1, common: -1 }
 
 /** The downloads whose progress is shared. Each has two fields. */
-type Download = 'history' | 'base' | 'reth' | 'staged'
+type Download = 'history' | 'base' | 'reth' | 'staged' | 'import'
 
 /** The completed share of a download in thousandths, and its estimated remaining time. */
 interface DownloadProgress {
@@ -355,7 +371,8 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
         load('stateSyncConditions') |
         load('trieConditions') |
         load('backfillConditions') |
-        load('repairConditions'),
+        load('repairConditions') |
+        load('historyConditions'),
     )
   const firstCondition = (among: bigint): ConditionCode | undefined => {
     const bits = load('conditions') & among
@@ -428,6 +445,7 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     setTrieConditions: (codes) => set('trieConditions', conditionBits(codes)),
     setBackfillConditions: (codes) => set('backfillConditions', conditionBits(codes)),
     setRepairConditions: (codes) => set('repairConditions', conditionBits(codes)),
+    setHistoryConditions: (codes) => set('historyConditions', conditionBits(codes)),
     badFrame() {
       const number = get('badBlock') - 1
       if (number < 0) return undefined
@@ -454,6 +472,12 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     setRethProgress: (progress) => setProgress('reth', progress),
     stagedProgress: () => getProgress('staged'),
     setStagedProgress: (progress) => setProgress('staged', progress),
+    importProgress: () => getProgress('import'),
+    setImportProgress: (progress) => setProgress('import', progress),
+    historyBlocksFrom: () => pinned('historyBlocksFrom'),
+    setHistoryBlocksFrom: (number = -1) => set('historyBlocksFrom', number + 1),
+    awaitsHistory: () => get('awaitsHistory') === 1,
+    setAwaitsHistory: (awaits) => set('awaitsHistory', Number(awaits)),
     awaitsState: () => get('awaitsState') === 1,
     setAwaitsState: (awaits) => set('awaitsState', Number(awaits)),
     isSyncedStateOpen: () => get('syncedStateOpen') === 1,

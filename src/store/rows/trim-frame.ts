@@ -3,7 +3,7 @@
  * applied, undone and kept on a side chain like any other. It does not match the roots in its header, and
  * must never leave the replica.
  */
-import type { Frame } from '#ethereum/chain/block/frame.ts'
+import type { BlockFrame, Frame } from '#ethereum/chain/block/frame.ts'
 import { makeDelta } from '#ethereum/chain/delta/delta-builder.ts'
 import { deltaHash } from '#ethereum/chain/delta/delta-hash.ts'
 import type { Part } from '#ethereum/chain/part.ts'
@@ -20,16 +20,20 @@ export function trimFrame(fullFrame: Frame, holds: Part): Frame {
   if (holds === 'all') return fullFrame
 
   const { accessList: _, ...frame } = fullFrame
-  if (holds === 'state')
-    return {
-      ...frame,
-      block: { header: frame.block.header, transactions: [], senders: [], ommers: [] },
-      receipts: [],
-      ...(frame.clientJson && {
-        clientJson: { block: {}, header: frame.clientJson.header, logs: {}, transactions: [], receipts: [] },
-      }),
-    }
+  if (holds === 'state') return withoutBody(frame)
 
   const delta = makeDelta({ accounts: [], slots: [], cleared: [], codes: [] })
   return { ...frame, delta, deltaHash: deltaHash(delta), ...(frame.before && { before: NONE_BEFORE }) }
+}
+
+/** Removes all of a block but its header. */
+export function withoutBody<F extends BlockFrame>(frame: F): F {
+  return {
+    ...frame,
+    block: { header: frame.block.header, transactions: [], senders: [], ommers: [] },
+    receipts: [],
+    ...(frame.clientJson && {
+      clientJson: { block: {}, header: frame.clientJson.header, logs: {}, transactions: [], receipts: [] },
+    }),
+  }
 }

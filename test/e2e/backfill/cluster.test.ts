@@ -24,7 +24,7 @@ import {
 } from '#cluster/link/codec/state-sync.ts'
 import type { Exchange } from '#cluster/net/exchange.ts'
 import { connectBlockSource, createBlockSource, serveBlockSource } from '#replica/backfill/block-source.ts'
-import { PeerBlocks } from '#replica/backfill/peer-blocks.ts'
+import { askForBlocks, PeerRanges } from '#replica/backfill/peer-ranges.ts'
 import { createBlockServer } from '#replica/state-sync/serve/backfill.ts'
 import { runBackfill } from '#replica/backfill/backfill.ts'
 import type { CallClient } from '#replica/backfill/fetch-block.ts'
@@ -96,9 +96,9 @@ function createCluster(seed: number) {
       start() {
         const { signal } = (end = new AbortController())
         const addresses = () => [...servers.keys()]
-        const peers = new PeerBlocks(
+        const peers = new PeerRanges(
           { isAlone: false },
-          { addresses, dial, clock, random: prng, log, signal },
+          { what: 'blocks', ask: askForBlocks, addresses, dial, clock, random: prng, log, signal },
         )
         const serve = createBlockServer(10, { store, clock, election: () => peers.election() })
         servers.set(

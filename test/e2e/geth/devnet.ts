@@ -94,6 +94,8 @@ export class Devnet implements BlockProducer {
   fork: DevnetFork = 'osaka'
   /** The lowest default timestamp of a new block. Raise it to activate a fork that is scheduled far ahead. */
   earliestTime = 0
+  /** The timestamp before which blocks are Shanghai's. The genesis must schedule all later forks for it. */
+  cancunTime = 0
   #amsterdamTime = 0
   readonly #jwt = randomBytes(32).toString('hex')
   readonly #timeOf = new Map<string, number>()
@@ -172,7 +174,7 @@ export class Devnet implements BlockProducer {
       prevRandao: sha256(`randao ${timestamp}`),
       suggestedFeeRecipient: options.feeRecipient ?? FEE_RECIPIENT,
       withdrawals: options.withdrawals ?? [],
-      parentBeaconBlockRoot: beaconRoot,
+      ...(timestamp >= this.cancunTime && { parentBeaconBlockRoot: beaconRoot }),
       ...(this.#isAmsterdam(timestamp)
         ? { slotNumber: toHex(Math.floor(timestamp / 12)), targetGasLimit: toHex(GAS_LIMIT) }
         : {}),
@@ -209,13 +211,11 @@ export class Devnet implements BlockProducer {
   /** Like `importBlock`, for a node that may not know the parent. */
   async offer(node: GethNode, block: BuiltBlock): Promise<PayloadStatus> {
     const { payload, versionedHashes, beaconRoot, requests } = block
-    const response = await node.engine(
-      this.#isAmsterdam(block.timestamp) ? 'engine_newPayloadV5' : 'engine_newPayloadV4',
-      payload,
-      versionedHashes,
-      beaconRoot,
-      requests,
-    )
+    const method = this.#isAmsterdam(block.timestamp) ? 'engine_newPayloadV5' : 'engine_newPayloadV4'
+    const { blobGasUsed: _, excessBlobGas: __, ...ofShanghai } = payload
+    const response = await (block.timestamp < this.cancunTime
+      ? node.engine('engine_newPayloadV2', ofShanghai)
+      : node.engine(method, payload, versionedHashes, beaconRoot, requests))
     return (response as { status: PayloadStatus }).status
   }
 

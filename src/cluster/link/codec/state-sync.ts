@@ -62,6 +62,11 @@ const listed: Field<readonly Values<typeof LISTED>[]> = {
   read: (item, what) => rlpList(item, what).map((object) => read(LISTED, object) as Values<typeof LISTED>),
 }
 
+const GET_OBJECT = {
+  request: { name: text, offset: number, callerName: text },
+  response: { piece: bytes, isLast: flag, isBusy: flag },
+} as const
+
 const MESSAGES = {
   /**
    * Served by a replica: the state that its state sync has copied, from the hashed key `from` up to `to`.
@@ -106,11 +111,20 @@ const MESSAGES = {
    * Served by a replica: up to `count` blocks from number `newest` down, with their receipts, as frames with
    * an empty delta. `frames` is empty if the replica is busy or lacks that block. `from` and `to` are the
    * range of blocks that it has. `rank` and `claim` elect the replica that backfills from the node
-   * (replica/backfill/peer-blocks.ts).
+   * (replica/backfill/peer-ranges.ts).
    */
   blocks: {
     request: { newest: number, count: number },
     response: { frames: list, from: number, to: number, rank: number, claim },
+  },
+  /**
+   * Served by a replica: its sealed segments of state history, as a `Listing` in JSON (replica/history/sources.ts), and
+   * the range of blocks whose state it has. It seals up to the block `cutAt` as soon as it can. The other fields elect the
+   * replica that imports from the node.
+   */
+  segments: {
+    request: { cutAt: number },
+    response: { listing: text, from: number, to: number, rank: number, claim, progress: number },
   },
   /**
    * Served by a replica: the join point that it offers to new replicas, encoded as in
@@ -143,10 +157,9 @@ const MESSAGES = {
    * Only a few replicas, identified by `callerName`, may download chunks of more than one piece at the same
    * time. A further one receives only `isBusy`. A request with an empty `callerName` is not limited.
    */
-  getObject: {
-    request: { name: text, offset: number, callerName: text },
-    response: { piece: bytes, isLast: flag, isBusy: flag },
-  },
+  getObject: GET_OBJECT,
+  /** Served by a replica: likewise a piece of a chunk of its sealed segments. */
+  getSealedObject: GET_OBJECT,
   /** Served by a replica: makes it check its own state root (cluster/link/accuse.ts). */
   accuse: { request: { reason: text }, response: {} },
   /** Served by a master: the enode of its node, or an empty text if the node does not report it. */
@@ -162,6 +175,7 @@ type StateRequest<N extends Name> = Values<(typeof MESSAGES)[N]['request']>
 type StateResponse<N extends Name> = Values<(typeof MESSAGES)[N]['response']>
 export type BlockRange = StateRequest<'blocks'>
 export type BlockResponse = StateResponse<'blocks'>
+export type SegmentsResponse = StateResponse<'segments'>
 export type ValuesRequest = StateRequest<'values'>
 export type ValuesResponse = StateResponse<'values'>
 type Exchange = (request: Uint8Array) => Promise<Uint8Array>

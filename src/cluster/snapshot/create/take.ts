@@ -24,11 +24,12 @@ import { type VerifyDeps, withProgress } from '#cluster/snapshot/repository/veri
 import { encodeJoinPoint, type JoinPoint } from '#store/base-state/join-point.ts'
 import type { Blob, Chunk } from '#store/chunks/chunk.ts'
 import { chunkFinder, type ChunkReader } from '#store/chunks/lookup.ts'
-import { allBlobsOf, type Draft, type Manifest, type Run } from '#store/chunks/manifest.ts'
+import { allBlobsOf, type Draft, type Manifest, type Run, segmentsOf } from '#store/chunks/manifest.ts'
 import { withView, type Store } from '#store/store.ts'
 import { writeBlocks } from './blocks.ts'
 import { checkDraft } from './check.ts'
 import { writeHistory } from './history.ts'
+import { type StateHistoryDeps, writeStateHistory } from './state-history.ts'
 import { addLayer, type LayerDeps, writeLayers, writeTrie } from './layers.ts'
 import { readState, type StateDeps, type StoreState } from './read-state.ts'
 import { notReady, type PinnedBlock, pinHead, readForkChoiceState, storeMoved } from './pinned-block.ts'
@@ -58,7 +59,7 @@ const HOT_CHUNKS_MAX = 1_024
  */
 const INTERRUPTIONS = /^(snapshot\/(stopped|not-ready|busy)|feed\/|net\/)/
 
-export interface TakeDeps extends StateDeps, LayerDeps, VerifyDeps {
+export interface TakeDeps extends StateDeps, LayerDeps, VerifyDeps, Pick<StateHistoryDeps, 'sealed'> {
   readonly store: Pick<Store, 'view'>
   /** Opens the snapshot on which the store is based. */
   readonly chunks: (id: string) => ChunkReader
@@ -274,6 +275,7 @@ async function write(capture: Capture, deps: RunDeps): Promise<Manifest> {
     takenAtMs,
     hasPlainKeys: pinned.read(({ hasPartialState }) => !hasPartialState),
     history: history.length > 0 ? history : undefined,
+    stateHistory: await writeStateHistory(header, last, { ...deps, isStored }),
     joinPoint: await repository.put(encodeJoinPoint(pinned.point)),
     checkpoint: checkpoint && (await repository.put(checkpoint)),
   }
@@ -401,7 +403,7 @@ function publish(
 }
 
 /**
- * Lists the chunks that must still exist when a draft is published. It leaves out the old blocks that the
+ * Lists the chunks that must still exist when a draft is published. It leaves out the segments that the
  * draft inherits from earlier snapshots, because those are kept even if some chunks are missing (history.ts).
  */
 async function* blobsToConfirm(
@@ -409,9 +411,9 @@ async function* blobsToConfirm(
   earlier: readonly Manifest[],
   repository: Repository,
 ): AsyncGenerator<Blob> {
-  const inherited = new Set(earlier.flatMap(({ history = [] }) => history.map(({ index }) => index.hash)))
+  const inherited = new Set(earlier.flatMap(segmentsOf).map(({ index }) => index.hash))
   yield* allBlobsOf(draft)
-  for (const segment of draft.history ?? []) {
+  for (const segment of segmentsOf(draft)) {
     yield segment.index
     if (!inherited.has(segment.index.hash)) yield* await chunksOf(segment, repository)
   }

@@ -19,6 +19,7 @@ import {
   type Draft,
   isChecked,
   type Manifest,
+  segmentsOf,
 } from '#store/chunks/manifest.ts'
 import { chunksOf } from './history.ts'
 import type { Lock } from './lock.ts'
@@ -39,7 +40,7 @@ export interface PruneOptions {
  * - the newest complete one whose state root was recomputed and checked, and all later ones.
  *
  * It also keeps the chunks of an unfinished snapshot that a later job may continue. It deletes nothing if it
- * cannot read a manifest, or an index of a kept snapshot's old blocks.
+ * cannot read a manifest, or an index of a kept snapshot's segments.
  *
  * @returns the numbers of snapshots removed and kept, and the bytes of chunks freed
  * @throws Fault snapshot/*
@@ -92,12 +93,10 @@ export async function prune(
 }
 
 /**
- * Lists the chunks with the snapshots' blocks from before the feed, and the indexes that list those chunks.
+ * Lists the chunks with the snapshots' old blocks and state history, and the indexes that list those chunks.
  */
 async function blobsOfHistory(snapshots: readonly Draft[], repository: Repository): Promise<Blob[]> {
-  const segments = new Map(
-    snapshots.flatMap(({ history = [] }) => history.map((one) => [one.index.hash, one])),
-  )
+  const segments = new Map(snapshots.flatMap(segmentsOf).map((one) => [one.index.hash, one]))
   const blobs: Blob[][] = []
   await inParallel(segments.values(), async (one) =>
     blobs.push([one.index, ...(await chunksOf(one, repository))]),

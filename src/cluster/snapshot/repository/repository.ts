@@ -11,7 +11,14 @@ import { Fault } from '#base/lib/fault.ts'
 import type { Row } from '#base/io/storage/key-value.ts'
 import type { ObjectStore } from '#base/io/storage/object-store.ts'
 import { CHUNK_BYTES_MAX } from '#cluster/snapshot/limits.ts'
-import { type Blob, type Checksum, type Chunk, ChunkWriter, rowsOfChunk } from '#store/chunks/chunk.ts'
+import {
+  type Blob,
+  type Checksum,
+  type Chunk,
+  ChunkWriter,
+  type IndexKind,
+  rowsOfChunk,
+} from '#store/chunks/chunk.ts'
 import {
   chunkName,
   decodeManifest,
@@ -82,6 +89,11 @@ export class Repository {
 
   get first(): ObjectStore {
     return this.locations[0] as ObjectStore
+  }
+
+  /** Returns a repository of other locations. */
+  at(locations: readonly ObjectStore[]): Repository {
+    return new Repository(locations, this.#hashing)
   }
 
   /** Returns a repository that reads from this one and falls back to `other`. */
@@ -214,6 +226,10 @@ export class Repository {
     return ({ hash, bytes }) => all.has(`${hash} ${bytes}`)
   }
 
+  checksumOf(bytes: Uint8Array): number {
+    return this.#hashing.checksum(bytes)
+  }
+
   hashOf(bytes: Uint8Array): Promise<string> {
     return this.#hashing.sha256(bytes)
   }
@@ -243,15 +259,15 @@ export class Repository {
    * Writes sorted rows as chunks, with or without Bloom filters. Each chunk is appended to `run` once it is
    * stored.
    */
-  async writeRun(stream: SortedRows, filters: 'filters' | 'none', run: Chunk[] = []): Promise<Run> {
+  async writeRun(stream: SortedRows, kind: IndexKind, run: Chunk[] = []): Promise<Run> {
     const { checksum, chunkBytesMax = CHUNK_BYTES_MAX } = this.#hashing
-    let writer = new ChunkWriter(checksum, filters)
+    let writer = new ChunkWriter(checksum, kind)
     const endChunk = async (): Promise<void> => {
       const finished = writer.finish()
       if (finished === undefined) return
       const { content, ...chunk } = finished
       run.push({ ...(await this.put(content)), ...chunk })
-      writer = new ChunkWriter(checksum, filters)
+      writer = new ChunkWriter(checksum, kind)
     }
 
     for await (const rows of stream)

@@ -105,6 +105,21 @@ export async function verifyHistory(
   provenHash(decodeFrame(frame, deps.compress, 'covered'), number, hashes.get(number - 1))
 }
 
+/**
+ * Reads every chunk of a snapshot's state history, which checks it against its hash.
+ * @throws Fault snapshot/damaged, snapshot/storage
+ */
+export async function verifyStateHistory(
+  { stateHistory = [] }: Manifest,
+  { repository, step }: VerifyDeps,
+): Promise<void> {
+  for (const [i, segment] of stateHistory.entries())
+    for (const chunk of await chunksOf(segment, repository)) {
+      await step('verifying state history', i / stateHistory.length)
+      await repository.get(chunk)
+    }
+}
+
 /** Derives the trie from the state, and compares it with the snapshot's trie. */
 async function verifyTrie(
   trie: NonNullable<Manifest['trie']>,

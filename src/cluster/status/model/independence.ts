@@ -1,5 +1,6 @@
 /** Summarizes how much an attached cluster still depends on its node for reads. */
-import type { Independence } from '#cluster/status/contract.ts'
+import { stateRangeOf } from '#cluster/link/history-range.ts'
+import type { History, Independence } from '#cluster/status/contract.ts'
 import { type GatewayReport, isComplete } from '#cluster/status/gateway-report.ts'
 import { lacksState } from '#cluster/link/partial-state.ts'
 
@@ -56,9 +57,24 @@ export function independenceOf({
   if (needingProofs !== '') needsClient.push(`witnesses or proofs of new blocks for ${needingProofs}`)
   if (needingChanges !== '') needsClient.push(`state changes of new blocks for ${needingChanges}`)
   if (chainFrom > 0 && chainFrom < Infinity) needsClient.push(`blocks and logs below ${chainFrom}`)
-  needsClient.push('state and traces from before the feed')
+  const stateFrom = historyOf({ replicas })?.from
+  if (stateFrom !== 0)
+    needsClient.push(`state and traces ${stateFrom ? `below ${stateFrom}` : 'from before the feed'}`)
   if (!hasTrie) needsClient.push('eth_getProof and eth_simulateV1')
   needsClient.push('transactions and pending')
 
   return { syncProgress, provingLocally, needsClient }
+}
+
+/** Describes how far back the ready replicas serve state. */
+export function historyOf({ replicas }: Pick<GatewayReport, 'replicas'>): History | null {
+  const ranges = replicas.flatMap((replica) => {
+    const { id, phase, stateFrom } = replica
+    return stateFrom === undefined || phase !== 'ready'
+      ? []
+      : [{ id, stateFrom, isComplete: isComplete(replica) }]
+  })
+
+  const range = stateRangeOf(ranges)
+  return range ? { ...range, replicas: ranges.map(({ id, stateFrom }) => ({ id, from: stateFrom })) } : null
 }

@@ -20,7 +20,7 @@ import { createBlockTimelines } from './block-timelines.ts'
 import { createClockOffsets } from './clock-offsets.ts'
 import { createEventLog, historyKey } from './event-log.ts'
 import { describeGateways, mergeGateways } from './gateways.ts'
-import { independenceOf } from './independence.ts'
+import { historyOf, independenceOf } from './independence.ts'
 import { describeStores } from './stores.ts'
 import { summarizeLoad } from './load.ts'
 import { describeMembers, highest, type MemberRow } from './members.ts'
@@ -159,6 +159,7 @@ export class ViewModel {
       ...input,
       load: summarizeLoad(reports, report),
       stores: describeStores(reports),
+      history: last === undefined ? null : historyOf(last),
       independence: last === undefined ? null : independenceOf(last),
       blocks,
       events: this.#eventLog.events(),

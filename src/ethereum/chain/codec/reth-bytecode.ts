@@ -28,3 +28,8 @@ function fieldsIn(value: unknown): Readonly<Record<string, unknown>> {
 function bytesIn(value: unknown): Uint8Array | undefined {
   return typeof value === 'string' ? tryFromHex(value) : undefined
 }
+
+/** Reports whether a value of reth's `AccountStatus` means that the account's storage was wiped. */
+export function isWipedStatus(status: unknown): boolean {
+  return status === 'Destroyed' || status === 'DestroyedChanged' || status === 'DestroyedAgain'
+}

@@ -7,7 +7,7 @@ import type { Header } from '#ethereum/chain/header/header.ts'
 import { isActive, type Rules } from '#ethereum/chain/fork/rules.ts'
 import type { Evm } from '#ethereum/revm/evm.ts'
 import type { EvmOutcome, MissingKey } from '#ethereum/revm/evm-values.ts'
-import { fromHex } from '#base/lib/bytes.ts'
+import { fromHex, type Hex, toHex } from '#base/lib/bytes.ts'
 import type { ProtocolStep } from '#ethereum/chain/fork/rule-set.ts'
 import { balanceOf } from '#ethereum/evm/pre-check.ts'
 
@@ -19,6 +19,8 @@ export interface Failure {
 
 const BEACON_ROOTS = fromHex('0x000f3df6d732807ef1319fb7b8bb8522d0beac02')
 const BLOCK_HASHES = fromHex('0x0000f90827f1c53a10cb7a02335b175320002935')
+/** The contracts whose storage a block changes before its first transaction. */
+export const WRITTEN_BEFORE_TRANSACTIONS: readonly Hex[] = [toHex(BEACON_ROOTS), toHex(BLOCK_HASHES)]
 
 /**
  * Runs the opening steps and system calls. As both EIPs require, calling an address without code has no

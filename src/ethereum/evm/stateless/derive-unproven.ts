@@ -45,7 +45,7 @@ export function deriveUnproven(
   state: UnprovenState,
 ): { readonly frame: Frame } | { readonly difference: Difference } | { readonly missing: MissingState } {
   const { number, parentHash } = block.header
-  const view = new SpeculativeState(viewOf(state))
+  const view = new SpeculativeState(unprovenView(state))
   const checked = checkBlock(block, rules, { parent: { number: number - 1, hash: parentHash }, view })
 
   // Build the frame before checking for missing state, because building it reads the values that the block
@@ -73,7 +73,8 @@ function withCodes(given: Delta, known: readonly Uint8Array[]): Pick<Frame, 'del
   return { delta, deltaHash: deltaHash(delta) }
 }
 
-function viewOf({ accounts, slots, codes, blockHashes }: UnprovenState): StateView {
+/** Returns a view in which every key that the state lacks is missing. */
+export function unprovenView({ accounts, slots, codes, blockHashes }: UnprovenState): StateView {
   const byHash = new Map(codes.map((code) => [toHex(keccak256(code)), code]))
   const copied = (bytes: Uint8Array | undefined, out: Uint8Array): Lookup => {
     if (bytes !== undefined) out.set(bytes)

@@ -236,6 +236,11 @@ export function forwardCall(call: Call, error: ForwardRequired, context: RpcCont
 function asForward(error: unknown): unknown {
   if (error instanceof UnsupportedInput)
     return new ForwardRequired({ reason: 'client_only', error: error.error })
+  if (faultCode(error) === 'history/unavailable')
+    return new ForwardRequired({
+      reason: 'old_state',
+      error: { code: CODE.server, message: messageOf(error) },
+    })
   return faultCode(error) === 'chain/unknown-fork' ? unknownRules(error) : undefined
 }
 

@@ -31,7 +31,8 @@ export const droverMethods = {
     )
     const verified = storeView.heads.verified.number < head.head.number ? storeView.heads.verified : head.head
 
-    return {
+    // Ask for the call to be forwarded, with the result attached, so that a gateway can add the other replicas' ranges.
+    const result = {
       cluster,
       generation,
       position: head.position,
@@ -42,6 +43,7 @@ export const droverMethods = {
       stateFrom: quantityText(storeView.historyFrom),
       ...(forks.length > 0 && { nextForks: forks.map(({ key, at }) => ({ key, at })) }),
     }
+    throw new ForwardRequired({ reason: 'client_only', result })
   },
   *drover_getBlockDelta(params, context) {
     const [selector] = readParams(params, required<BlockSelector>(blockSelector))

@@ -54,6 +54,7 @@ export function linkStatus({
     const headAtMs = sharedStatus.headAtMs()
     const syncMarker = storeView.stateSyncMarker()
     const backfill = sharedStatus.backfillProgress()
+    const imported = sharedStatus.importProgress()
     const conditions = sharedStatus.conditions()
     const repair = storeView.repairMarker()
 
@@ -94,6 +95,7 @@ export function linkStatus({
         isCompleteButUntrusted ? undefined : state,
         trieProgress(storeView, sharedStatus),
         backfill && { what: 'backfill', ...backfill },
+        imported && { what: 'history', ...imported },
         indexProgress(storeView, sharedStatus),
       ].filter((progress) => progress !== undefined),
       settings: Object.entries({ ...settings, tip: sharedStatus.settings.suggestedTip(head.head) })

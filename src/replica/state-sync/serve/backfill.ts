@@ -2,7 +2,7 @@
  * Serves ranges of stored blocks to replicas that *backfill*, which means that they download the old blocks
  * that they lack. All callers share one duty cycle.
  *
- * If no replica has a block, they elect one that fetches it from the node (replica/backfill/peer-blocks.ts).
+ * If no replica has a block, they elect one that fetches it from the node (replica/backfill/peer-ranges.ts).
  * Every response therefore also reports which blocks the store has, and this replica's part in that election.
  */
 import { encodeBlockFrame } from '#cluster/feed/codec/frame.ts'

@@ -111,8 +111,8 @@ export class Applier {
   /** An estimate of the rows that `#pending` writes. */
   #pendingRows = 0
   /**
-   * True if finality has moved, or if fork choice has found that two masters differ about a block, which must
-   * be stored.
+   * True if finality has moved, the feed's schema has changed, or fork choice has found that two masters differ about
+   * a block, which must be stored.
    */
   #mustCommit = false
 
@@ -287,6 +287,7 @@ export class Applier {
   tryCommit(change: (writer: StoreWriter) => void): boolean {
     if (!this.canCommit()) return false
     this.#writer.commit(change, 'reserve')
+    this.#compactor.wake()
     return true
   }
 
@@ -296,6 +297,7 @@ export class Applier {
     if (body.kind === 'heartbeat')
       this.#deps.forks?.onHeartbeat(envelope.producer, body, (change) => this.tryCommit(change))
     this.#deps.settings?.onRecord({ producer: envelope.producer, body })
+    this.#mustCommit ||= body.kind === 'schemaRaise'
 
     const effects = this.#stepMachine(position, { ...envelope, body })
     for (const effect of effects)

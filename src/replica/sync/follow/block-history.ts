@@ -4,6 +4,7 @@
  * blocks. It always covers the state history and the finalized block.
  */
 import type { Horizon } from '#base/lib/options.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { StoreView } from '#store/store-view.ts'
 import type { Store } from '#store/store.ts'
 import { oldestRetained, SHORTEST_WINDOW, sizeLimitOf } from './state-history.ts'
@@ -21,18 +22,19 @@ type Sized = Pick<Store, 'blockBytes'>
 export function blocksToPrune(
   window: Horizon | undefined,
   storeView: StoreView,
-  store: Sized,
+  store: Sized & { readonly sharedStatus?: Pick<SharedStatus, 'historyBlocksFrom'> },
 ): number | undefined {
   if (window === undefined) return undefined
 
   // `chainFrom` is the oldest stored block. Keep all blocks from the oldest of these three on:
   // - `wanted`: the start of the window, or the finalized block if that is older. `oldestRetained` is written
   // for the state history, so it gets `chainFrom` as the start of that history.
-  // - `prunedTo`: the start of the state history, down to which the store can be undone.
+  // - The start of the state history, including the part that is still being copied or imported.
   // - The start of the shortest allowed window, 128 blocks below the head.
-  const { chainFrom, prunedTo, heads } = storeView
+  const { chainFrom, windowFrom, heads } = storeView
+  const historyFrom = Math.min(windowFrom, store.sharedStatus?.historyBlocksFrom() ?? windowFrom)
   const wanted = oldestRetained(window, { ...storeView, historyFrom: chainFrom }, store.blockBytes)
-  const below = Math.min(wanted, prunedTo, heads.head.number - SHORTEST_WINDOW.blocks)
+  const below = Math.min(wanted, historyFrom, heads.head.number - SHORTEST_WINDOW.blocks)
   return below > chainFrom ? below : undefined
 }
 

@@ -25,7 +25,7 @@ import { address, damaged, Feed, headAt, partsOf, stored } from '#replica/sync/t
 import { allRows, plansOf, publishHistory } from '#replica/sync/testing/history.ts'
 import { killAfter, Killed } from '#store/testing/kill-after.ts'
 import { type ReaderFaults, inProcessReader } from '#replica/sync/testing/reader.ts'
-import { SIZE_PER_CATCH_UP_BYTE } from './state-history.ts'
+import { FEED_BYTES_PER_HISTORY_BYTE } from './state-history.ts'
 
 const options: ApplierOptions = {
   horizon: { kind: 'blocks', blocks: 4 },
@@ -148,7 +148,7 @@ test('catch-up writes history for fewer blocks than the window only if a size li
   }
   assert.equal(await batchedWith({}), 0)
   assert.equal(await batchedWith({ bytes: 16e9 }), 0)
-  assert.equal(await batchedWith({ bytes: SIZE_PER_CATCH_UP_BYTE * bytesOf135 }), 4)
+  assert.equal(await batchedWith({ bytes: bytesOf135 / FEED_BYTES_PER_HISTORY_BYTE }), 4)
   assert.equal(await batchedWith({ bytes: 1 }), 140 - 128)
 })
 

@@ -7,8 +7,8 @@
  * those positions, where the store, the fork-choice state and the feed position agree. Another thread reads
  * and verifies the records ahead, if there is one (reader.ts).
  *
- * The applier then applies the remaining blocks one by one, with history. That is slow, so if the window has
- * a size limit, batches also cover its older part, and the replica starts with a shorter history.
+ * The applier then applies the remaining blocks one by one, with history. That is slower, but leaves no hole in the
+ * window.
  *
  * A kill leaves the store either at the end of a batch, or marked with the *target*, the block at which the
  * interrupted batch was to end. In the second case the same blocks, or more, are applied again.
@@ -211,7 +211,9 @@ function prune({ store, blockWindow, stateBytesMax, sharedStatus }: CatchUpDeps)
   if (mustDropState(store, stateBytesMax)) commit((writer) => writer.dropState())
 
   for (let step = 0; step < BATCH_BLOCKS; step++) {
-    const below = withView(store, (storeView) => blocksToPrune(blockWindow?.(), storeView, store))
+    const below = withView(store, (storeView) =>
+      blocksToPrune(blockWindow?.(), storeView, { ...store, sharedStatus }),
+    )
     if (below === undefined) return
     commit((writer) => writer.pruneBlocks(below, PRUNED_BLOCK_ROWS_MAX))
   }

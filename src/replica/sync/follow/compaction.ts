@@ -19,7 +19,7 @@ import { MERGE_POLICY } from '#store/diff-layers/limits.ts'
 import type { FittedWindow } from './disk-share.ts'
 import { HistoryLimit, type HistoryLimitDeps } from './history-limit.ts'
 import { blocksToPrune, isShortOf, PRUNED_BLOCK_ROWS_MAX } from './block-history.ts'
-import { sizeLimitOf } from './state-history.ts'
+import { sealedRowsTo, sizeLimitOf } from './state-history.ts'
 
 /**
  * Log index entries regrouped per transaction. Each entry moves twice, from a list of 1 block to one of 16
@@ -104,6 +104,11 @@ export class Compactor {
     if (blocks > 0) this.#blocksMs = this.#clock.nowMs()
   }
 
+  /** Makes the next step look for work, after another task has written the store. */
+  wake(): void {
+    this.#isDone = false
+  }
+
   /**
    * Returns the milliseconds until the next step is due. Heartbeats, finality updates and a continuous stream
    * of blocks do not postpone it.
@@ -120,12 +125,13 @@ export class Compactor {
     if (this.#isDone) return false
     if (mustDropState(this.#store, this.#stateBytesMax)) commit((writer) => writer.dropState())
 
-    const { task, from, blocksFrom, hasWork } = this.#due()
+    const { task, from, sealedTo, blocksFrom, hasWork } = this.#due()
     if (hasWork)
       commit((writer) => {
         if (writer.index(INDEXED_ROWS_MAX)) this.#behind = undefined
         else this.#timeIndex(writer.indexed())
         if (from !== undefined) writer.pruneHistory(from, PRUNED_ROWS_MAX)
+        if (sealedTo !== undefined) writer.pruneSealedRows(sealedTo, PRUNED_ROWS_MAX)
         if (blocksFrom !== undefined) writer.pruneBlocks(blocksFrom, PRUNED_BLOCK_ROWS_MAX)
         if (task === 'merge') writer.merge()
         if (task === 'joinPostings') writer.joinPostings(MERGED_POSTINGS_MAX)
@@ -153,14 +159,17 @@ export class Compactor {
 
   /**
    * Determines the work of the next step: the store's maintenance task, and the blocks below which state history
-   * (`from`) and block history (`blocksFrom`) are to be pruned.
+   * (`from`), its sealed rows (`sealedTo`) and block history (`blocksFrom`) are to be pruned.
    */
   #due() {
     return withView(this.#store, (storeView) => {
-      const { prunedTo, indexed, heads } = storeView
+      const { prunedTo, windowFrom, sealed, indexed, heads } = storeView
       const task = storeView.nextMaintenanceTask()
       const window = this.#blockWindow?.()
-      const blocksFrom = blocksToPrune(window, storeView, this.#store)
+      const blocksFrom = blocksToPrune(window, storeView, {
+        ...this.#store,
+        sharedStatus: this.#sharedStatus,
+      })
       if (window?.isLimitedByDisk !== undefined) {
         const isCutShort = window.isLimitedByDisk && isShortOf(window, storeView)
         const fields = { oldest: storeView.chainFrom, bytes: sizeLimitOf(window) }
@@ -168,18 +177,25 @@ export class Compactor {
       }
 
       // Finish the last pruning first, because the size of the history is meaningful only after its rows are
-      // deleted. `prunedTo` is the block up to which that pruning goes.
-      if (task === 'prune') return { task, from: prunedTo, blocksFrom, hasWork: true }
+      // deleted.
+      if (task === 'prune') return { task, from: 0, blocksFrom, hasWork: true }
 
       // Prune up to the start of the history window, but keep a block that is pinned because a snapshot is
       // being taken of it, or a state is being checked against its root.
-      const wanted = this.#historyLimit.oldest({ ...storeView, historyFrom: prunedTo })
-      const kept = Math.min(wanted, this.#sharedStatus.pinnedFrom())
-      const from = kept > prunedTo ? kept : undefined
+      const pinned = this.#sharedStatus.pinnedFrom()
+      const historyFrom = Math.max(windowFrom, Math.min(prunedTo, storeView.chainFrom - 1))
+      const kept = Math.min(this.#historyLimit.oldest({ ...storeView, historyFrom }, sealed), pinned)
+      const from = kept > historyFrom ? kept : undefined
+      const replaced = Math.min(sealedRowsTo(storeView), pinned)
+      const sealedTo = replaced > prunedTo ? replaced : undefined
 
-      const hasWork = (task ?? from ?? blocksFrom) !== undefined || indexed < heads.head.number
-      if (!hasWork) this.#historyLimit.updateMetrics(storeView)
-      return { task, from, blocksFrom, hasWork }
+      const hasWork = (task ?? from ?? sealedTo ?? blocksFrom) !== undefined || indexed < heads.head.number
+      if (!hasWork)
+        this.#historyLimit.updateMetrics({
+          ...storeView,
+          historyFrom: Math.min(storeView.historyFrom, sealed?.from ?? Infinity),
+        })
+      return { task, from, sealedTo, blocksFrom, hasWork }
     })
   }
 }

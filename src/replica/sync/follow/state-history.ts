@@ -12,6 +12,7 @@ import type { Compressor } from '#base/io/compress.ts'
 import type { Horizon } from '#base/lib/options.ts'
 import type { RecordLog } from '#base/io/record-log/record-log.ts'
 import { readRange } from '#base/io/record-log/read-range.ts'
+import type { SealedSegment } from '#store/chunks/manifest.ts'
 import type { StoreView } from '#store/store-view.ts'
 import { decodeFrame } from '#cluster/feed/codec/frame.ts'
 import { decodeRecord } from '#cluster/feed/codec/record.ts'
@@ -21,12 +22,10 @@ const BLOCKS_AT_ONCE = 16
 /** Block time assumed if neither the store nor the feed shows it: that of the fastest chains. */
 const LEAST_BLOCK_SECONDS = 0.2
 /**
- * Limits how much history a store builds while it catches up from far behind. Blocks with history are applied
- * one by one, which is slower than in batches. So only the feed's newest records get history, up to the
- * window's size limit divided by this number. By default that is 32 GB / 256 = 125 MB, or about 700 mainnet
- * blocks.
+ * A store that catches up from far behind builds history for the feed's newest records, up to this many times the
+ * window's size limit. A block's sealed history is no smaller than that share of its records.
  */
-export const SIZE_PER_CATCH_UP_BYTE = 256
+export const FEED_BYTES_PER_HISTORY_BYTE = 4
 /** The blocks over which the block time is measured for the window. */
 const SAMPLE_BLOCKS = 100
 /** The blocks over which the median block time is measured. */
@@ -65,12 +64,31 @@ function wanted(horizon: Horizon, storeView: Reads, historyBytes: () => number):
   return Math.max(oldestByAge(horizon, storeView), isTooLarge ? storeView.historyFrom + BLOCKS_AT_ONCE : 0)
 }
 
+/**
+ * Returns the block up to which the store may delete its own rows of sealed blocks, or 0. It keeps those of the shortest
+ * window, so that it can undo as much as any store.
+ */
+export function sealedRowsTo({ sealed, heads }: Pick<StoreView, 'sealed' | 'heads'>): number {
+  return Math.min(
+    sealed?.to ?? 0,
+    heads.finalized.number,
+    Math.max(0, heads.head.number - SHORTEST_WINDOW.blocks),
+  )
+}
+
+/** Reports whether all blocks of a sealed segment are older than the window's length. */
+export function isOutsideLength({ last, times }: SealedSegment, horizon: Horizon, head: Header): boolean {
+  if (horizon.kind === 'blocks') return last.number <= head.number - horizon.blocks
+  return horizon.kind === 'time' && times[1] <= head.timestamp - horizon.seconds
+}
+
 /** Returns the window's size limit in bytes, or undefined if it has none. */
 export function sizeLimitOf(horizon: Horizon): number | undefined {
   return horizon.kind === 'all' ? undefined : horizon.bytes
 }
 
-function oldestByAge(horizon: Horizon, storeView: Reads): number {
+/** Returns the oldest block within the window's length. For a duration, it is none before `historyFrom`. */
+export function oldestByAge(horizon: Horizon, storeView: Reads): number {
   const head = storeView.heads.head.number
   switch (horizon.kind) {
     case 'blocks':
@@ -116,7 +134,7 @@ export function blocksWithHistory(horizon: Horizon, blockSeconds = LEAST_BLOCK_S
 
 /** Returns how many bytes of the feed's newest records a store that is far behind applies with history. */
 export function feedBytesWithHistory(horizon: Horizon): number {
-  return (sizeLimitOf(horizon) ?? Number.POSITIVE_INFINITY) / SIZE_PER_CATCH_UP_BYTE
+  return (sizeLimitOf(horizon) ?? Number.POSITIVE_INFINITY) * FEED_BYTES_PER_HISTORY_BYTE
 }
 
 /** Returns the recent block time in seconds, or undefined if the store has too few blocks. */

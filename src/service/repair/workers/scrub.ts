@@ -14,6 +14,7 @@ import { type Pass, repeatPasses } from '#service/repair/scrub-schedule.ts'
 import { localChunksPath, openLocalChunks } from '#service/snapshot/locations.ts'
 import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { markIfTruncated } from '#store/lmdb/set-aside.ts'
+import { openSealedChunks, reportSealedDamage, sealedPath } from '#service/snapshot/sealed-history.ts'
 
 export interface ScrubThreadData extends LogSettings {
   readonly id: string
@@ -40,9 +41,16 @@ await runThread('scrub', async ({ scope }) => {
       (cursor) => scanChunks(openLocalChunks(data), cursor),
       pace,
     )
+  const sealed = openSealedChunks(data, { onDamaged: reportSealedDamage(data, scope) })
+  const history: Pass = (pace) =>
+    scrub(join(sealedPath(data), 'scrub-cursor'), (cursor) => scanChunks(sealed, cursor), pace)
   const store = join(data.dataPath, 'store')
   const blocks: Pass = (pace) =>
     scrub(join(store, 'scrub-cursor-blocks'), (cursor) => scanBlocksAt(store, cursor), pace)
 
-  repeatPasses([...stores, chunks, blocks], { clock: createClock(), log: loggerFor(data.id, data), scope })
+  repeatPasses([...stores, chunks, history, blocks], {
+    clock: createClock(),
+    log: loggerFor(data.id, data),
+    scope,
+  })
 })

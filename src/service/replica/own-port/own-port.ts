@@ -86,8 +86,8 @@ function ready(target: string, { service, sharedStatus }: OwnPortDeps) {
   const state = /[?&]state=([^&]*)/.exec(target)?.[1]
   if (state !== undefined && state !== 'full') return text(400, 'state must be full')
 
-  const lacksFullState = state === 'full' && sharedStatus.awaitsState()
-  const incomplete = lacksFullState ? 'this replica does not have the full state yet' : undefined
+  const lacking = sharedStatus.awaitsState() ? 'full state' : sharedStatus.awaitsHistory() && 'state history'
+  const incomplete = state === 'full' && lacking ? `this replica does not have the ${lacking} yet` : undefined
   return readyResponse(service.notReadyReason() ?? incomplete, sharedStatus.shownCondition())
 }
 

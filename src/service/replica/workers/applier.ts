@@ -44,6 +44,7 @@ import { type GivenRetention, recordedShortage, settleRetention } from '#service
 import { createThreadPeers } from '#service/runtime/threads/thread-peers.ts'
 import { runThread } from '#service/runtime/threads/worker-entry.ts'
 import { lowerOwnPriority } from '#base/io/node/thread/priority.ts'
+import { serveKeeper } from './history.ts'
 import { openBaseSources, startTrieBuilder } from './trie.ts'
 import { usesSnapshots } from '#service/snapshot/locations.ts'
 import { startSnapshotSync } from '#service/snapshot/replica.ts'
@@ -80,6 +81,8 @@ export interface ApplierThreadData {
    * thread. Undefined without that thread.
    */
   readonly backfillPort?: MessagePort | undefined
+  /** Connects the keeper of the sealed history, in the state sync thread, to the applier. Undefined if there is none. */
+  readonly historyPort?: MessagePort | undefined
 }
 
 /** The interval at which the database frees the LMDB reader slots of dead processes and threads. */
@@ -87,7 +90,7 @@ const MAINTAIN_EVERY_MS = 60_000
 /** The replica warns if the feed's retention would not cover an outage of this length. */
 const FEED_RETENTION_MIN_MS = 3_600_000
 
-const { options, sharedStatus, meterPort, memory, stateSyncPort, backfillPort } =
+const { options, sharedStatus, meterPort, memory, stateSyncPort, backfillPort, historyPort } =
   workerData as ApplierThreadData
 
 await runThread('applier', async ({ scope, onCommand }) => {
@@ -99,6 +102,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
   installPrebuiltWasm()
   scope.defer(() => stateSyncPort?.close())
   scope.defer(() => backfillPort?.close())
+  scope.defer(() => historyPort?.close())
   const log = loggerFor(options.id, options)
   const genesis = genesisSource(options)
   const chainId = genesis?.config.chainId ?? resolveChainId(options)
@@ -138,6 +142,8 @@ await runThread('applier', async ({ scope, onCommand }) => {
   }
   const sources = await openBaseSources(trieOptions, { sharedStatus: status, clock }, scope)
   const holds = options.serve as Part
+  // Count as incomplete until the keeper has asked the other members for their history.
+  if (historyPort !== undefined) status.setAwaitsHistory(true)
   const { isOnDemand } = options
   const keepsNoBlockHistory = holds === 'state' || isOnDemand
   const store = openStore(kv, {
@@ -173,6 +179,9 @@ await runThread('applier', async ({ scope, onCommand }) => {
 
   const members = backfillPort && connectBlockSource(createMailbox(backfillPort), scope.signal)
   if (!isOnDemand) startBackfill(options, { ...taskDeps, window, members, meter, condition }, scope)
+
+  if (historyPort !== undefined)
+    serveKeeper(historyPort, { ...taskDeps, window: horizon, rpcThreads: rpcThreads.all })
 
   const held = watchHolds(options.dataPath, { store, sharedStatus: status, log }, scope)
 

@@ -5,27 +5,16 @@
 import { type MessagePort, workerData } from 'node:worker_threads'
 import type { FeedSettings } from '#service/runtime/feed.ts'
 import { type GenesisSettings, genesisSource } from '#service/runtime/genesis-file.ts'
-import { resolveSecret } from '#service/runtime/credentials/secret.ts'
 import { createThreadPeers } from '#service/runtime/threads/thread-peers.ts'
-import { transportFor } from '#service/runtime/credentials/tls.ts'
 import { installPrebuiltWasm } from '#service/runtime/wasm.ts'
 import { runThread } from '#service/runtime/threads/worker-entry.ts'
 import { createClock } from '#base/io/node/clock/clock.ts'
 import { createZstd } from '#base/io/node/compress/zstd.ts'
-import { createRandom } from '#base/io/node/random/random.ts'
 import { lowerOwnPriority } from '#base/io/node/thread/priority.ts'
-import { createBufferPool } from '#base/lib/buffer-pool.ts'
-import { LRUCache } from 'lru-cache'
-import { createBulkClient } from '#replica/backfill/bulk-client.ts'
-import type { CallClient } from '#replica/backfill/fetch-block.ts'
-import {
-  createRangePreparer,
-  MASTERS_MAX,
-  type PreparedRange,
-  type RangeJob,
-} from '#replica/backfill/prepare-range.ts'
+import { createRangePreparer, type PreparedRange, type RangeJob } from '#replica/backfill/prepare-range.ts'
 import type { StoredFork, StoreIdentity } from '#store/identity.ts'
 import { storedConfig } from '#store/stored-config.ts'
+import { createNodeClients } from '#service/replica/node-clients.ts'
 import { Channel } from '#base/io/channel.ts'
 import { createMailbox } from '#base/io/node/thread/mailbox.ts'
 
@@ -46,9 +35,6 @@ export interface BackfillMethods {
   prepare(request: BackfillRequest): Promise<PreparedRange>
 }
 
-/** The size of the pooled buffers for the responses of masters. */
-const POOLED_BYTES_MAX = 4 * 1024 * 1024
-
 const { options, identity, port } = workerData as BackfillThreadData
 
 await runThread('backfill', async ({ scope }) => {
@@ -56,22 +42,8 @@ await runThread('backfill', async ({ scope }) => {
   installPrebuiltWasm()
   scope.defer(() => port.close())
 
-  // Keep one connection to each master that was used recently.
   const clock = createClock()
-  const linkDeps = {
-    clock,
-    random: createRandom(),
-    transport: transportFor(options),
-    peers: createThreadPeers(clock, scope),
-    chunks: createBufferPool(POOLED_BYTES_MAX),
-  }
-  const caller = { name: options.id, secret: resolveSecret(options) }
-  const clients = new LRUCache<string, CallClient>({ max: MASTERS_MAX })
-  const clientOf = (address: string): CallClient => {
-    const client = clients.get(address) ?? createBulkClient({ ...caller, address }, linkDeps, scope.signal)
-    clients.set(address, client)
-    return client
-  }
+  const clientOf = createNodeClients(options, { clock, peers: createThreadPeers(clock, scope) }, scope.signal)
 
   // This thread has no store, so it derives the chain's config from the forks that came with the latest
   // request.
@@ -81,7 +53,13 @@ await runThread('backfill', async ({ scope }) => {
     forksRevision: () => latest.revision,
   })
 
-  const prepare = createRangePreparer({ clientOf, config, compress: createZstd(), clock })
+  const prepare = createRangePreparer({
+    clientOf,
+    config,
+    compress: createZstd(),
+    clock,
+    holds: identity?.holds,
+  })
   const buffersOf = ({ blocks }: PreparedRange) => blocks.map(({ packed }) => packed.buffer as ArrayBuffer)
   new Channel<BackfillMethods>(createMailbox(port), { prepare: buffersOf }).serve({
     prepare({ job, ...forks }) {

@@ -1,6 +1,6 @@
 /**
  * Entry file of a replica's state sync thread. It downloads the full state and the chunks of the replica's
- * snapshot, and serves both to other members. It also exchanges old blocks with them.
+ * snapshot, and serves both to other members. It also exchanges old blocks with them, and keeps the sealed history.
  */
 import { join } from 'node:path'
 import { workerData } from 'node:worker_threads'
@@ -34,13 +34,15 @@ import { serveRelayed } from '#replica/state-sync/serve/relay.ts'
 import { setAsideBytes } from '#store/lmdb/set-aside.ts'
 import { openStore } from '#store/open-store.ts'
 import { createSharedStatus } from '#store/progress/shared-status.ts'
-import type { Store } from '#store/store.ts'
-import { startBlockExchange } from './block-source.ts'
+import { type Store, withView } from '#store/store.ts'
+import { headPoint } from '#replica/state-sync/serve/join-points.ts'
+import { openExchange, startBlockExchange } from './block-source.ts'
+import { startKeeper } from './history.ts'
 import type { ApplierThreadData } from './applier.ts'
 import { createThreadPeers } from '#service/runtime/threads/thread-peers.ts'
 import { runThread } from '#service/runtime/threads/worker-entry.ts'
 
-const { options, sharedStatus, meterPort, backfillPort } = workerData as ApplierThreadData
+const { options, sharedStatus, meterPort, backfillPort, historyPort } = workerData as ApplierThreadData
 
 await runThread('state-sync', async ({ scope, onCommand }) => {
   installPrebuiltWasm()
@@ -97,18 +99,21 @@ await runThread('state-sync', async ({ scope, onCommand }) => {
   // Tell the other threads that they may now open `copy` too.
   deps.sharedStatus.setSyncedStateOpen()
 
-  // Start the exchange of blocks. Start state sync too if there is state to download, and otherwise serve
-  // only blocks.
+  // Start the exchange of blocks and state history. Start state sync too if there is state to download.
   const startChunkFetcher: StateSyncDeps['startChunkFetcher'] = (onStalled) =>
     startChunkService(options, { ...deps, onStalled }, scope)
-  const blockHandlers = await startBlockExchange(options, { ...deps, backfillPort }, scope)
+  const exchange = await openExchange(options, deps, scope)
+  const blockHandlers = {
+    ...startBlockExchange(options, { ...deps, ...exchange, backfillPort }, scope),
+    ...startKeeper(options, { ...deps, ...exchange, historyPort }, scope),
+  }
   const serve = copy
     ? startStateSync(
         { ...options, secret: resolveSecret(options) },
         { ...deps, copy, startChunkFetcher, blockHandlers },
         scope,
       )
-    : createStateResponder(blockHandlers)
+    : createStateResponder({ ...blockHandlers, headPoint: () => withView(exchange, headPoint) })
 
   onCommand(acceptRpcThreads((port) => serveRelayed(createMailbox(port), serve), scope))
 })

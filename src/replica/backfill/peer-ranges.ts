@@ -1,6 +1,6 @@
 /**
- * Fetches old blocks for a store's block history from other replicas (*peers*). If no replica has a block,
- * they elect one that fetches it from the node.
+ * Fetches old blocks, or their state history, from other replicas (*peers*). If no replica has a block, they elect
+ * one that fetches it from the node.
  *
  * Each replica has a random *rank*, and a *claim*: `none`, `candidate` or `fetching`. It reports both in
  * every response, with the range of blocks that it has.
@@ -36,7 +36,17 @@ const BAN_MS = 600_000
 /** After this long without a `read`, the connection is closed and the timer of `STALL_MS` is reset. */
 const IDLE_MS = 30_000
 
-export interface PeerBlocksDeps {
+/** What a peer reports in each response. `progress` changes while it works on blocks that it does not offer yet. */
+export type PeerStatus = Omit<BlockResponse, 'frames'> & { readonly progress?: number }
+
+export interface PeerRangesDeps<Status extends PeerStatus = PeerStatus> {
+  /** What is fetched, for the log. */
+  readonly what: 'blocks' | 'state history'
+  /** Requests a range from a peer. A poll has a count of 0. */
+  readonly ask: (
+    request: StateRequester,
+    range: BlockRange,
+  ) => Promise<Status & Pick<BlockResponse, 'frames'>>
   /** Lists the link addresses of the other replicas, or returns undefined while they are being discovered. */
   readonly addresses: () => readonly string[] | undefined
   /** Opens a connection that lasts until the signal is aborted. */
@@ -47,10 +57,10 @@ export interface PeerBlocksDeps {
   readonly signal: AbortSignal
 }
 
-interface Peer {
+interface Peer<Status extends PeerStatus = PeerStatus> {
   readonly address: string
   /** Its last response, unless a later request has failed. */
-  status?: Omit<BlockResponse, 'frames'> | undefined
+  status?: Status | undefined
   /** The times of the first and the latest request of its current series of failures. */
   failure?: { readonly sinceMs: number; readonly lastMs: number } | undefined
   bannedUntilMs: number
@@ -66,8 +76,8 @@ export interface Received {
 }
 
 /** One replica's side of the protocol. Calls of `read` must not overlap. */
-export class PeerBlocks {
-  readonly #deps: PeerBlocksDeps
+export class PeerRanges<Status extends PeerStatus = PeerStatus> {
+  readonly #deps: PeerRangesDeps<Status>
   /** A random number that breaks ties in the election. The lower rank wins. */
   readonly #rank: number
 
@@ -75,9 +85,9 @@ export class PeerBlocks {
   /** The block for which this replica last won. It avoids a log line for each repeated election at that block. */
   #electedAt: number | undefined
 
-  #peers: Peer[] = []
+  #peers: Peer<Status>[] = []
   /** The peer that was asked for blocks last. Only its connection stays open. */
-  #current: Peer | undefined
+  #current: Peer<Status> | undefined
 
   #polledMs = Number.NEGATIVE_INFINITY
   /** When this replica began to wait for peers that have not delivered since. */
@@ -89,7 +99,7 @@ export class PeerBlocks {
    * @param isAlone whether this replica has no way to learn of others. It cannot take part in an election, so
    * it has the lowest rank, and replicas that name it with `--state-from` copy its blocks.
    */
-  constructor({ isAlone }: { readonly isAlone: boolean }, deps: PeerBlocksDeps) {
+  constructor({ isAlone }: { readonly isAlone: boolean }, deps: PeerRangesDeps<Status>) {
     this.#deps = deps
     this.#rank = isAlone ? 0 : 1 + Math.floor(deps.random.unit() * 2 ** 48)
     deps.signal.addEventListener('abort', () => this.#idle?.cancel())
@@ -106,18 +116,12 @@ export class PeerBlocks {
    * @returns `pending` if a peer will have the blocks, and undefined if this replica is to fetch them from the node
    */
   async read(range: BlockRange): Promise<Received | 'pending' | undefined> {
-    const { addresses, clock, signal } = this.#deps
-    const listed = addresses()
+    const { clock, signal } = this.#deps
+    const listed = this.#updatePeers()
     if (listed === undefined) return 'pending'
     this.#idle?.cancel()
 
-    // Update the list of peers, and poll them if one is new or their statuses are old.
-    const known = new Map(this.#peers.map((peer) => [peer.address, peer]))
-    this.#peers = listed.map(
-      (address) => known.get(address) ?? { address, bannedUntilMs: Number.NEGATIVE_INFINITY },
-    )
-    if (clock.nowMs() - this.#polledMs >= POLL_MS || listed.some((address) => !known.has(address)))
-      await this.#poll()
+    if (listed === 'grown' || clock.nowMs() - this.#polledMs >= POLL_MS) await this.#poll()
 
     const result = (await this.#follow(range)) ?? (await this.#elect(range))
     if (result !== 'pending') this.#waitingSinceMs = undefined
@@ -130,9 +134,28 @@ export class PeerBlocks {
     return result
   }
 
-  /** Gives up the claim, because backfill is complete or cannot use the node for now. */
+  /** Polls the peers, and lists their statuses. Returns undefined while they are being discovered. */
+  async survey(): Promise<readonly Pick<Peer<Status>, 'address' | 'status'>[] | undefined> {
+    if (this.#updatePeers() === undefined) return undefined
+    await this.#poll()
+    return this.#trusted()
+  }
+
+  /** Gives up the claim, because the work is complete or cannot use the node for now. */
   release(): void {
     this.#claim = 'none'
+  }
+
+  /** Updates the list of peers. Returns whether it has a new one, or undefined while they are being discovered. */
+  #updatePeers(): 'grown' | 'known' | undefined {
+    const listed = this.#deps.addresses()
+    if (listed === undefined) return undefined
+
+    const known = new Map(this.#peers.map((peer) => [peer.address, peer]))
+    this.#peers = listed.map(
+      (address) => known.get(address) ?? { address, bannedUntilMs: Number.NEGATIVE_INFINITY },
+    )
+    return listed.every((address) => known.has(address)) ? 'known' : 'grown'
   }
 
   /**
@@ -192,7 +215,7 @@ export class PeerBlocks {
     if (rivals.length > 0) return this.#waitFor(rivals, range, GRACE_MS)
 
     this.#claim = 'fetching'
-    if (peers.length > 0 && this.#electedAt !== range.newest)
+    if (this.#deps.what === 'blocks' && peers.length > 0 && this.#electedAt !== range.newest)
       log.info('no other replica has older blocks: fetching them from the node', { from: range.newest })
     this.#electedAt = range.newest
     return undefined
@@ -203,7 +226,7 @@ export class PeerBlocks {
    * one. A fetching peer comes before a candidate, and a lower rank before a higher one. While this replica
    * is fetching, only a fetching peer of lower rank takes precedence.
    */
-  #leader(): Peer | undefined {
+  #leader(): Peer<Status> | undefined {
     const byRank = this.#trusted().sort((a, b) => (a.status?.rank ?? 0) - (b.status?.rank ?? 0))
     const isLower = ({ status }: Peer): boolean => (status?.rank ?? 0) < this.#rank
 
@@ -231,6 +254,7 @@ export class PeerBlocks {
         peer.stalledAt = newest
         log.warn('backfill of another replica has stalled: no longer waiting for it', {
           replica: peer.address,
+          of: this.#deps.what,
         })
       }
     return 'pending'
@@ -245,7 +269,7 @@ export class PeerBlocks {
   }
 
   /** Returns the peers that are not banned. */
-  #trusted(): Peer[] {
+  #trusted(): Peer<Status>[] {
     const nowMs = this.#deps.clock.nowMs()
     // Leave out this replica itself, which `--state-from` may name too. It is recognised by its rank.
     return this.#peers.filter(
@@ -270,8 +294,8 @@ export class PeerBlocks {
   }
 
   /** Sends one request and records the peer's status. Returns no frames if it fails. */
-  async #ask(peer: Peer, range: BlockRange): Promise<readonly Uint8Array[]> {
-    const { dial, clock, signal } = this.#deps
+  async #ask(peer: Peer<Status>, range: BlockRange): Promise<readonly Uint8Array[]> {
+    const { dial, ask, clock, signal } = this.#deps
     if (peer.connection === undefined) {
       const end = new AbortController()
       peer.connection = { end, request: dial(peer.address, anySignal(signal, end.signal)) }
@@ -281,7 +305,7 @@ export class PeerBlocks {
     const timeout = Promise.withResolvers<undefined>()
     const timer =
       range.count === 0 ? clock.after(POLL_TIMEOUT_MS, () => timeout.resolve(undefined)) : undefined
-    const sent = peer.connection.request.then((request) => request('blocks', range))
+    const sent = peer.connection.request.then((request) => ask(request, range))
     const response = await Promise.race([sent, timeout.promise]).catch((error: unknown) => {
       if (!(error instanceof Fault) && !signal.aborted) throw error
     })
@@ -294,14 +318,17 @@ export class PeerBlocks {
       return []
     }
 
-    const { frames, ...status } = response
-    peer.status = status
+    if (response.progress !== peer.status?.progress && response.claim === 'fetching') {
+      this.#waitingSinceMs = undefined
+      delete peer.stalledAt
+    }
+    peer.status = { ...response, frames: [] }
     peer.failure = undefined
-    return frames
+    return response.frames
   }
 
   /** Makes `peer` the one whose connection stays open, and closes that of the previous one. */
-  #use(peer: Peer | undefined): void {
+  #use(peer: Peer<Status> | undefined): void {
     if (this.#current !== undefined && this.#current !== peer) disconnect(this.#current)
     this.#current = peer
   }
@@ -311,6 +338,9 @@ export class PeerBlocks {
 function claimOf({ status, stalledAt = Number.POSITIVE_INFINITY }: Peer): BlockResponse['claim'] {
   return status === undefined || status.from > stalledAt ? 'none' : status.claim
 }
+
+/** Requests a range of blocks from a peer. */
+export const askForBlocks: PeerRangesDeps['ask'] = (request, range) => request('blocks', range)
 
 function disconnect(peer: Peer): void {
   peer.connection?.end.abort()

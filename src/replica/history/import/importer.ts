@@ -1,0 +1,375 @@
+/**
+ * Extends the state history backwards from an archive node. One replica does that for the cluster, and the others copy
+ * its segments. Each step imports one segment, which is kept at the stage `imported`. Those are served only once the
+ * state at their oldest block has the root of its header. That check takes an hour on mainnet, so it runs when the
+ * history has doubled, and at the end.
+ *
+ * Between two checked blocks, the values are as trustworthy as the node.
+ */
+import type { Logger } from '#base/io/logger.ts'
+import { TimeSlices } from '#base/io/time-slices.ts'
+import { toHex } from '#base/lib/bytes.ts'
+import { Fault, faultCode } from '#base/lib/fault.ts'
+import type { Conditions } from '#base/telemetry/conditions.ts'
+import { chunksOf, putSealedSegment, rowsOfSegment } from '#cluster/snapshot/repository/history.ts'
+import { collectFault } from '#cluster/snapshot/repository/repository.ts'
+import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
+import type { Block } from '#ethereum/chain/block/frame.ts'
+import { type ChainConfig, isActive } from '#ethereum/chain/fork/rules.ts'
+import type { CallClient } from '#replica/backfill/fetch-block.ts'
+import type { Catalog } from '#replica/history/catalog.ts'
+import { hasRightRoot, type OldStateDeps, withOldState } from '#replica/history/check-root.ts'
+import type { HistorySettings } from '#replica/history/local-history.ts'
+import type { Sources } from '#replica/history/sources.ts'
+import type { StoreFacts } from '#replica/history/store-facts.ts'
+import { bytesOf } from '#store/chunks/manifest.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
+import { pauseAfter } from '#store/progress/throttle.ts'
+import { addAncestors } from '#store/sealed/read-segment.ts'
+import type { Chain } from '#store/sealed/segment.ts'
+import { ANCESTOR_HASHES } from '#store/sealed/segment-builder.ts'
+import { withView } from '#store/store.ts'
+import { estimateImport } from './estimate.ts'
+import { executeOldBlock } from './execute-old-block.ts'
+import { listStorage, oldestState } from './node-state.ts'
+import { fetchOldOutcome } from './old-outcome.ts'
+import { completeRows, FIRST_LATE_KEY, type ImportedBlock, OlderSegment } from './older-segment.ts'
+
+/** The pause before the nodes are asked again whether they have older state. */
+const RETRY_MS = 600_000
+/** The pause after every node has supplied wrong changes. A restart of the replica ends it. */
+const FAILED_RETRY_MS = 86_400_000
+/** The pause after a node could not be asked, and between two looks at the operator's permission. */
+const SHORT_RETRY_MS = 5_000
+/** The fewest imported segments between two root checks. */
+const CHECKED_SEGMENTS_MIN = 8
+const LOG_EVERY_MS = 30_000
+
+export interface ImporterDeps extends OldStateDeps {
+  readonly nodes: {
+    /** Lists the masters' addresses. */
+    readonly masters: () => readonly string[]
+    readonly clientOf: (master: string) => CallClient
+    readonly config: Pick<ChainConfig, 'rulesAt'>
+  }
+  readonly catalog: Catalog
+  readonly sources: Pick<Sources, 'peers'>
+  readonly conditions: Pick<Conditions<'history/import-stopped'>, 'set'>
+  readonly sharedStatus: Pick<SharedStatus, 'setImportProgress' | 'conditions'>
+  readonly spareBytes: () => number
+  readonly log: Logger
+}
+
+/** An import in progress. */
+interface Plan {
+  readonly master: string
+  /** The oldest block whose state is to be imported. */
+  oldest: number
+  /** The number of unchecked blocks at which the root is checked next. */
+  checksAt: number
+  /** The mean time for one block, with the pauses. */
+  blockMs: number
+  loggedMs: number
+}
+
+export class Importer {
+  /** Grows while the import advances, so that peers keep waiting for it. */
+  progress = 0
+
+  readonly #settings: HistorySettings & { readonly loadPercent: number }
+  readonly #deps: ImporterDeps
+  #plan: Plan | undefined
+  #resumeMs = Number.NEGATIVE_INFINITY
+  /** The masters whose nodes have supplied wrong changes, which are tried last. */
+  readonly #distrusted = new Set<string>()
+
+  constructor(settings: HistorySettings & { readonly loadPercent: number }, deps: ImporterDeps) {
+    this.#settings = settings
+    this.#deps = deps
+  }
+
+  /** The oldest block that the import needs in the store, if one is running. */
+  get blocksFrom(): number | undefined {
+    return this.#plan && Math.max(0, this.#plan.oldest + 1 - ANCESTOR_HASHES)
+  }
+
+  /** Imports one segment, or checks those that wait. Returns false if there was nothing to do. */
+  async step(facts: StoreFacts, signal: AbortSignal): Promise<boolean> {
+    const { catalog, local, sources, clock } = this.#deps
+    const served = local.bottom(facts)
+    if (served <= facts.wantedFrom) return this.#end({ retryMs: 0 })
+    if (clock.nowMs() < this.#resumeMs || !facts.isVerified) return false
+    if ((await catalog.flagSetAtMs('import')) === undefined) return this.#end({ retryMs: SHORT_RETRY_MS })
+
+    if ((await sources.peers.read({ newest: served - 1, count: 1 })) !== undefined) return false
+    try {
+      return await this.#advance(facts, signal)
+    } catch (error) {
+      if (!(error instanceof Fault) || error.code.startsWith('store/') || error.code === 'history/not-ready')
+        throw error
+      if (error.code === 'history/unproven') return this.#distrust(error)
+
+      // Keep what has been imported, and go on with whichever node answers.
+      this.#end({ retryMs: SHORT_RETRY_MS, reason: this.#plan && error.message })
+      throw error
+    }
+  }
+
+  async #advance(facts: StoreFacts, signal: AbortSignal): Promise<boolean> {
+    const { catalog, local, sharedStatus, log } = this.#deps
+    const served = local.bottom(facts)
+    const staged = local
+      .chain(facts, catalog.at('imported'))
+      .filter((one) => catalog.stageOf(one) === 'imported')
+    const bottom = local.bottom(facts, staged)
+
+    this.#plan ??= await this.#makePlan(facts, bottom)
+    const plan = this.#plan
+    if (plan === undefined && staged.length === 0) return false
+
+    // The import ends at the window's size, and where the nodes' old blocks do.
+    const lacksBlocks = sharedStatus.conditions().includes('backfill/pruned') && facts.chainFrom > 0
+    const oldest = Math.max(
+      plan?.oldest ?? bottom,
+      facts.wantedFrom,
+      lacksBlocks ? facts.chainFrom + ANCESTOR_HASHES : 0,
+    )
+    const isAtEnd = plan === undefined || bottom <= oldest || !local.hasRoomFor(0)
+
+    if (staged.length > 0 && (isAtEnd || served - bottom >= plan.checksAt)) {
+      await this.#check(staged, { number: bottom, isAtEnd }, signal)
+      if (plan !== undefined) plan.checksAt = 2 * (served - bottom)
+      return true
+    }
+    if (isAtEnd) {
+      log.info('state history import complete', { oldest: bottom })
+      return this.#end({ retryMs: RETRY_MS })
+    }
+
+    this.#showProgress(plan, { done: facts.feedStart - bottom, left: bottom - oldest })
+    const first = Math.max(oldest + 1, bottom - (bottom % this.#settings.segmentBlocks))
+    this.progress++
+    if (facts.chainFrom > Math.max(0, first - ANCESTOR_HASHES)) return false
+
+    await this.#importSegment({ first, last: bottom }, { plan, staged, generation: facts.generation }, signal)
+    return true
+  }
+
+  /** Finds a node with older state, and checks that the import fits the disk. Returns undefined if it cannot begin. */
+  async #makePlan(facts: StoreFacts, bottom: number): Promise<Plan | undefined> {
+    const { catalog, nodes, local, spareBytes, log } = this.#deps
+
+    // Segments below a skipped gap are served again once the import has reached them.
+    const below = catalog.at('served', 'suspect').filter(({ last }) => last.number < bottom)
+    const wanted = Math.max(facts.wantedFrom, ...below.map(({ last }) => last.number))
+    if (wanted >= bottom) return undefined
+
+    const masters = nodes
+      .masters()
+      .toSorted((a, b) => Number(this.#distrusted.has(a)) - Number(this.#distrusted.has(b)))
+    const faults: Fault[] = []
+    for (const master of masters) {
+      const call = nodes.clientOf(master)
+      const oldest = await collectFault(faults, oldestState(call, wanted, bottom - 1))
+      if (oldest === undefined) continue
+
+      // Count only the part that the window's size has room for.
+      const estimate = await estimateImport(call, oldest, bottom)
+      const share = Math.min(1, local.roomBytes() / estimate.history)
+      const storedShare = Math.max(0, bottom - Math.max(oldest, facts.chainFrom)) / (bottom - oldest)
+      const bytes = Math.ceil(share * estimate.history + Math.max(0, share - storedShare) * estimate.blocks)
+      if (bytes > spareBytes()) {
+        const reason = `it needs about ${bytes} bytes with its blocks, but ${spareBytes()} are free above --min-free-disk`
+        this.#end({ retryMs: RETRY_MS, reason })
+        return undefined
+      }
+
+      log.info('importing state history from a node', { master, from: bottom, oldest, bytes })
+      const checksAt = Math.max(
+        CHECKED_SEGMENTS_MIN * this.#settings.segmentBlocks,
+        facts.feedStart - local.bottom(facts),
+      )
+      const reach = Math.floor(bottom - share * (bottom - oldest))
+      return { master, oldest: reach, checksAt, blockMs: 0, loggedMs: Number.NEGATIVE_INFINITY }
+    }
+
+    if (faults[0] !== undefined) throw faults[0]
+    this.#end({ retryMs: masters.length === 0 ? SHORT_RETRY_MS : RETRY_MS })
+    return undefined
+  }
+
+  /** Imports the blocks from `last` down to `first`, or as far as the node has their state, within the duty cycle. */
+  async #importSegment(
+    { first, last }: { readonly first: number; readonly last: number },
+    {
+      plan,
+      staged,
+      generation,
+    }: { readonly plan: Plan; readonly staged: Chain; readonly generation: number },
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { store, catalog, nodes, conditions, clock } = this.#deps
+    const call = nodes.clientOf(plan.master)
+    const segment = new OlderSegment()
+    const startMs = clock.nowMs()
+
+    const add = async (number: number, start: 'trace' | 'reads'): Promise<void> => {
+      const block = await this.#fetchBlock(number, { call, start })
+      await withOldState({ number: last, below: staged }, this.#deps, (view, history) =>
+        segment.add(
+          block,
+          (tagged) =>
+            history?.lookUp(tagged, last) ?? view.valueAt(history?.top ?? last, tagged) ?? notReady(),
+        ),
+      )
+    }
+
+    let number = last
+    for (; number >= first && !segment.builder.isFull(); number--) {
+      const blockStartMs = clock.nowMs()
+      try {
+        await add(number, 'trace').catch((error: unknown) =>
+          faultCode(error) === 'history/unproven' ? add(number, 'reads') : Promise.reject(error),
+        )
+      } catch (error) {
+        if (faultCode(error) !== 'backfill/pruned') throw error
+        plan.oldest = number
+        break
+      }
+
+      this.progress++
+      await clock.sleep(pauseAfter(clock.nowMs() - blockStartMs, this.#settings.loadPercent), signal)
+    }
+    if (number === last) return
+
+    const { builder } = segment
+    withView(store, (view) => addAncestors(builder, view, number + 1))
+    const slices = new TimeSlices(clock, signal)
+    await catalog.put(
+      await putSealedSegment(builder.draft(generation), builder.rows(), { ...catalog, slices }),
+      'imported',
+    )
+
+    const blockMs = (clock.nowMs() - startMs) / (last - number)
+    plan.blockMs = plan.blockMs === 0 ? blockMs : 0.9 * plan.blockMs + 0.1 * blockMs
+    conditions.set('history/import-stopped', false)
+  }
+
+  /** @throws Fault backfill/pruned at the oldest block that this node can supply, and history/unproven, backfill/* */
+  async #fetchBlock(
+    number: number,
+    { call, start }: { readonly call: CallClient; readonly start: 'trace' | 'reads' },
+  ): Promise<ImportedBlock> {
+    const { store, nodes } = this.#deps
+    const { block, isWithoutRules } = withView(store, (view) => ({
+      block: (view.block(number) ?? notReady()) as Block,
+      isWithoutRules: view.isWithoutRules(number),
+    }))
+    const { header } = block
+
+    // A block before Byzantium has a state root in each receipt, so executing it takes a trie.
+    const rules = isWithoutRules ? undefined : nodes.config.rulesAt(number, header.timestamp)
+    if (rules !== undefined && !isActive(rules, 'byzantium'))
+      throw new Fault('backfill/pruned', 'blocks before Byzantium cannot be imported')
+
+    const hashAt = (older: number): BlockHash => withView(store, (view) => view.hashAt(older)) ?? notReady()
+    const changes = await (rules
+      ? executeOldBlock({ block, rules, hashAt }, call, start)
+      : fetchOldOutcome(header, call))
+    // A trace shows a destroyed account's slots as zero once it has been created again.
+    if (rules && start === 'trace' && changes.wiped.some(({ isRecreated }) => isRecreated))
+      return this.#fetchBlock(number, { call, start: 'reads' })
+
+    const listed = new Map<string, Awaited<ReturnType<typeof listStorage>>>()
+    for (const { address } of changes.wiped.filter(({ isRecreated }) => !isRecreated))
+      listed.set(toHex(address), await listStorage(call, toHex(address), header.hash))
+    return { ...changes, header, listed }
+  }
+
+  /**
+   * Checks the root at the oldest imported block, and serves the segments if it is right. A wrong root means nothing
+   * yet if older blocks may still reveal destroyed slots.
+   *
+   * @throws Fault history/unproven
+   */
+  async #check(
+    staged: Chain,
+    { number, isAtEnd }: { number: number; isAtEnd: boolean },
+    signal: AbortSignal,
+  ) {
+    const { catalog, clock, log } = this.#deps
+    const { repository } = catalog
+    const onStep = (): void => void this.progress++
+
+    if (!(await hasRightRoot({ number, below: staged }, this.#deps, { loadPercent: 100, onStep, signal }))) {
+      const mayLackSlots = staged.some(({ unknown }) => unknown > 0)
+      if (mayLackSlots && !isAtEnd) return
+      const hint = mayLackSlots
+        ? ', perhaps because it cannot list the storage of an account that was destroyed'
+        : ''
+      throw new Fault(
+        'history/unproven',
+        `the node's changes do not lead to the state root of block ${number}${hint}`,
+      )
+    }
+
+    // Begin with the newest, so that a kill leaves a served chain with imported segments below it.
+    for (const [i, segment] of [...staged.entries()].toReversed()) {
+      if (segment.unknown === 0) {
+        await catalog.put(segment, 'served')
+        continue
+      }
+
+      const runs = await Promise.all(staged.slice(0, i + 1).map((older) => chunksOf(older, repository)))
+      const late = runs.map((run) => repository.rows(run.filter(({ last }) => last > FIRST_LATE_KEY)))
+      const rows = completeRows(segment, rowsOfSegment(segment, repository), late)
+      const slices = new TimeSlices(clock, signal)
+      await catalog.put(
+        await putSealedSegment({ ...segment, unknown: 0 }, rows, { repository, slices }),
+        'served',
+      )
+      await catalog.remove(segment)
+      onStep()
+    }
+    log.info('imported state history matches the state root', { oldest: number, bytes: bytesOf(staged) })
+  }
+
+  /** Discards what is unchecked after a node has supplied a wrong change. */
+  async #distrust(fault: Fault): Promise<boolean> {
+    const { catalog, nodes } = this.#deps
+    for (const segment of catalog.at('imported')) await catalog.remove(segment)
+
+    if (this.#plan !== undefined) this.#distrusted.add(this.#plan.master)
+    const hasOther = nodes.masters().some((master) => !this.#distrusted.has(master))
+    return this.#end({ retryMs: hasOther ? SHORT_RETRY_MS : FAILED_RETRY_MS, reason: fault.message })
+  }
+
+  /** Ends or interrupts the import, with a reason if it has failed, and lets another replica take over. */
+  #end({ retryMs, reason }: { readonly retryMs: number; readonly reason?: string | undefined }): false {
+    const { sources, conditions, sharedStatus, clock } = this.#deps
+    this.#plan = undefined
+    this.#resumeMs = clock.nowMs() + retryMs
+
+    sources.peers.release()
+    sharedStatus.setImportProgress(undefined)
+    conditions.set('history/import-stopped', reason !== undefined, { reason })
+    return false
+  }
+
+  #showProgress(plan: Plan, { done, left }: { readonly done: number; readonly left: number }): void {
+    const { sharedStatus, clock, log } = this.#deps
+    const secondsLeft = Math.ceil((left * plan.blockMs) / 1_000)
+    sharedStatus.setImportProgress({
+      permille: Math.floor((1_000 * Math.max(0, done)) / (Math.max(0, done) + left)),
+      secondsLeft,
+    })
+
+    if (secondsLeft === 0 || clock.nowMs() - plan.loggedMs < LOG_EVERY_MS) return
+    plan.loggedMs = clock.nowMs()
+    log.info('importing state history', { blocksLeft: left, secondsLeft })
+  }
+}
+
+function notReady(): never {
+  throw new Fault('history/not-ready', 'a block or a part of the state is not on this replica yet')
+}

@@ -1,0 +1,168 @@
+/** A cluster imports the state history from before its feed, and then replaces the archive node that supplied it. */
+import assert from 'node:assert/strict'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import { createPrng } from '#base/lib/prng.ts'
+import { below } from '#test/bench/workload/world.ts'
+import { toHex } from '#test/e2e/geth/devnet.ts'
+import { startProxy } from '#test/e2e/geth/dishonest/proxy.ts'
+import type { GethNode } from '#test/e2e/geth/node.ts'
+import { result, resultsOf, rpcCall } from '#test/support/json-rpc.ts'
+import { needs } from '#test/support/prerequisites.ts'
+import { sized } from '#test/support/size.ts'
+import { HistoryChain } from './chain.ts'
+import { assertResults, HistoryCluster, stateFrom } from './cluster.ts'
+
+const BLOCKS = sized(300, 2_000)
+const READS = sized(1_500, 20_000)
+const ALL = ['--state-history', 'all']
+/** This archive has no old tries, so it cannot list the storage of a destroyed contract. */
+const PATH_ARCHIVE = {
+  scheme: 'path',
+  args: ['--gcmode', 'archive', '--history.state', '0', '--maxpeers', '5'],
+} as const
+const WITH_PEERS = { args: ['--maxpeers', '5'] }
+/** geth ignores this fork, and reth reports it, so that a master has no rules. */
+const UNKNOWN_FORK = { mysteryTime: 0 }
+
+async function open(t: TestContext, options: Parameters<typeof HistoryChain.start>[1] & { blocks: number }) {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-import-'))
+  const chain = await HistoryChain.start(dir, options)
+  const cluster = new HistoryCluster(dir)
+  t.after(async () => {
+    await cluster.stop()
+    await chain.net.stop()
+    rmSync(dir, { recursive: true, force: true })
+  })
+
+  await chain.grow(options.blocks - chain.head)
+  return { chain, cluster, node: chain.net.nodes.at(-1) as GethNode }
+}
+
+async function syncFrom(node: GethNode): Promise<string[]> {
+  const { enode } = (await node.rpc('admin_nodeInfo')) as { enode: string }
+  return ['--state', 'sync', '--state-sync-enode', enode.replace(/@.*:(\d+).*/, '@127.0.0.1:$1')]
+}
+
+function drawReads(chain: HistoryChain, kinds: 'reads' | 'all') {
+  const prng = createPrng('reads')
+  return Array.from({ length: READS }, () => chain.draw(prng, below(prng, chain.head + 1), kinds))
+}
+
+test(
+  'a cluster imports the history of an archive geth, resumes after a kill, and replaces it',
+  needs('geth'),
+  async (t) => {
+    const { chain, cluster, node } = await open(t, {
+      nodes: [PATH_ARCHIVE],
+      cancunAt: BLOCKS / 2,
+      blocks: BLOCKS,
+    })
+    assert.match(
+      await cluster.run('doctor', '--client', node.http),
+      /replicas import the state from block 0 on/,
+    )
+
+    // The default window starts no import, so the second replica is the one that does.
+    await cluster.start(node.http)
+    const first = await cluster.addReplica('r1', ...(await syncFrom(node)))
+    await chain.grow(8)
+    await first.process.waitForLog(/state sync complete/)
+    const attachedAt = await stateFrom(first.url)
+    assert.ok(attachedAt >= BLOCKS - 8)
+
+    const second = await cluster.addReplica('r2', ...ALL, '--sync-duty-cycle', '50')
+    await second.process.waitForLog(/importing state history"/)
+    await second.process.kill('SIGKILL')
+    assert.equal(await stateFrom(first.url), attachedAt)
+    await cluster.addReplica('r2', ...ALL)
+    await chain.grow(8)
+    await cluster.untilStateFrom(0)
+    await cluster.untilStateFrom(0, first.url)
+    assert.doesNotMatch(first.process.log, /importing state history/)
+
+    const reads = drawReads(chain, 'all')
+    const expected = await resultsOf(node.http, reads, 50)
+    await node.stop()
+    await assertResults(cluster.url, reads, expected)
+    assert.match(await cluster.status(), /State is served from block 0, by 2 replicas/)
+  },
+)
+
+test(
+  'a cluster without rules imports the history of reth, and replaces it',
+  needs('geth', 'reth-binary'),
+  async (t) => {
+    const reth = { kind: 'reth', args: ['--http.api', 'eth,net,web3,debug,admin,reth'] } as const
+    const { chain, cluster, node } = await open(t, {
+      nodes: [WITH_PEERS, reth],
+      config: UNKNOWN_FORK,
+      cancunAt: BLOCKS / 2,
+      blocks: BLOCKS,
+    })
+    await cluster.start(node.http)
+    await cluster.addReplica('r1', ...ALL, ...(await syncFrom(chain.net.nodes[0] as GethNode)))
+    await chain.grow(8)
+    await cluster.untilStateFrom(0)
+
+    const reads = drawReads(chain, 'reads')
+    const expected = await resultsOf(node.http, reads, 50)
+    await node.stop()
+    await assertResults(cluster.url, reads, expected)
+
+    // No rules are known for this chain, so a call still needs the node.
+    const { error } = await rpcCall(cluster.url, 'eth_call', [{ data: '0x00' }, '0x64'])
+    assert.ok(error !== undefined)
+  },
+)
+
+/** What a node claims about the oldest imported block's fee recipient, whose balance every block changes. */
+const LIES = {
+  'falsifies a change': (account: Record<string, unknown>) => {
+    account['original_info'] = { ...(account['original_info'] as object), balance: '0x1234' }
+    return account
+  },
+  'leaves out a change': () => undefined,
+}
+
+for (const [what, lie] of Object.entries(LIES))
+  test(
+    `a node that ${what} at the oldest imported block is caught`,
+    needs('geth', 'reth-binary'),
+    async (t) => {
+      const reth = { kind: 'reth', args: ['--http.api', 'eth,net,web3,debug,admin,reth'] } as const
+      const { chain, cluster, node } = await open(t, {
+        nodes: [WITH_PEERS, reth],
+        config: UNKNOWN_FORK,
+        cancunAt: 0,
+        blocks: 60,
+      })
+      const oldest = chain.blocks[0]?.hash
+      const proxy = await startProxy(node.http, (json, { method, params }) => {
+        if (method !== 'reth_getBlockExecutionOutcome' || params[0] !== oldest) return json
+        const response = JSON.parse(json)
+        const { state } = response.result.bundle
+        const sender = chain.builder.world.traders[0]?.toLowerCase() as string
+        state[sender] = lie(state[sender])
+        return JSON.stringify(response)
+      })
+      t.after(() => proxy.stop())
+
+      await cluster.start(proxy.url)
+      const replica = await cluster.addReplica(
+        'r1',
+        ...ALL,
+        ...(await syncFrom(chain.net.nodes[0] as GethNode)),
+      )
+      await chain.grow(8)
+      await replica.process.waitForLog(/do not lead to the state root of block 0/)
+      assert.ok((await stateFrom(replica.url)) >= 50)
+      assert.match(await cluster.status(), /import of old state history has stopped/)
+      assert.equal(
+        await result(cluster.url, 'eth_getBalance', [chain.builder.world.traders[0], toHex(0)]),
+        await node.rpc('eth_getBalance', chain.builder.world.traders[0], '0x0'),
+      )
+    },
+  )
