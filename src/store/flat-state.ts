@@ -126,14 +126,18 @@ export function readValue(
  * `HASH_ONLY_SLOTS_MAX` such slots that are zero, it stops looking and returns true.
  */
 export function hasHashOnlySlots(tx: Reads, position: StatePosition, account: Hash32): boolean {
-  if (position.sealed?.history.hasDeletedHash(account, position.sealed.number)) return true
-
   let seen = 0
-  for (const hash of hashOnlySlots(tx, position, account)) {
+  for (const hash of hashedSlots(tx, position, account)) {
     seen++
     if (seen > HASH_ONLY_SLOTS_MAX || isNonZero(tx, position, { account, hash })) return true
   }
   return false
+}
+
+/** Yields the hashes of an account's slots whose plain keys may be unknown, including the deleted ones of sealed history. */
+function* hashedSlots(tx: Reads, position: StatePosition, account: Hash32): Generator<Hash32> {
+  yield* hashOnlySlots(tx, position, account)
+  yield* position.sealed?.history.deletedHashes(account, position.sealed.number) ?? []
 }
 
 /** Lists the slots of one account whose plain keys are known, including those that only sealed history names. */
@@ -225,7 +229,7 @@ function slotKeys(tx: Reads, position: StatePosition, account: Hash32): { hash: 
   const named = knownSlots(tx, slotsOf(account), { ...position, history: position.sealed?.history })
     .map((plain) => plain.subarray(HASH_BYTES))
     .map((key) => ({ hash: keccak256(key), key }))
-  const others = [...hashOnlySlots(tx, position, account)].map((hash) => ({ hash }))
+  const others = [...hashedSlots(tx, position, account)].map((hash) => ({ hash }))
 
   // A slot may be in both lists. The entry with the plain key then wins, because it comes later.
   const distinct = new Map([...others, ...named].map((slot) => [wordKey(slot.hash), slot]))

@@ -68,6 +68,7 @@ export function stagesOf({ day, seed, isFull, lacks = () => false }: Night): Sta
       commands: [
         `seeds.ts --minutes ${isFull ? 240 : 9}`,
         `sim.ts gossip --seeds ${isFull ? 20 : 2} --seed ${seed}`,
+        `sim.ts --scenario history --seconds ${isFull ? 600 : 60}`,
         ...shareOf(['sim.ts --scenario head-switch-search']),
       ],
     },

@@ -46,7 +46,7 @@ export function readBlockHistory(view: StoreView, number: number): BlockHistory 
     else timelines.push(constant(keyOfKind(codeHash, Kind.code), code))
   }
 
-  const deletionOf = deletionRecorder(view, number)
+  const deletionOf = deletionRecorder(view)
   let listed = 0
   let owner: Uint8Array = EMPTY
   for (const tagged of keys.filter(([tag]) => tag === Tag.slot)) {
@@ -105,7 +105,7 @@ function slotsBefore(view: StoreView, number: number, account: Uint8Array): Time
  * Creates the function that records a deleted slot. The store forgets its plain key along with the block's rows, but
  * must still be able to list the slot at older blocks.
  */
-function deletionRecorder(view: StoreView, number: number) {
+function deletionRecorder(view: StoreView) {
   let named: { readonly account: Uint8Array; readonly byHash: Map<string, Uint8Array> } | undefined
   const plainKeyOf = (account: Uint8Array, tagged: Uint8Array): Uint8Array | undefined => {
     if (named === undefined || !equalBytes(named.account, account)) {
@@ -119,7 +119,7 @@ function deletionRecorder(view: StoreView, number: number) {
     const account = accountIn(tagged)
     const plain = given ?? plainKeyOf(account, tagged)
     if (plain !== undefined) return constant(keyOfKind(account, Kind.deleted, plain))
-    return changeAt(keyOfKind(account, Kind.deletedHash), { block: number, value: EMPTY })
+    return constant(keyOfKind(account, Kind.deletedHash, tagged.subarray(ACCOUNT_KEY_BYTES)))
   }
 }
 

@@ -157,10 +157,14 @@ export class SealedHistory {
     return keys
   }
 
-  /** Reports whether a block after `number` has deleted a slot of the account whose plain key is unknown. */
-  hasDeletedHash(account: Hash32, number: number): boolean {
-    const key = keyOfKind(account, Kind.deletedHash)
-    return this.#after(number).some((reader) => reader.timelineFrom(key, number + 1) !== undefined)
+  /** Yields the hashes of an account's slots that were deleted without a known plain key, at least those after `number`. */
+  *deletedHashes(account: Hash32, number: number): Generator<Hash32> {
+    const prefix = keyOfKind(account, Kind.deletedHash)
+    for (const reader of this.#after(number))
+      for (const { key } of reader.rowsFrom(prefix)) {
+        if (!startsWith(key, prefix)) break
+        yield key.slice(prefix.length, prefix.length + HASH_BYTES)
+      }
   }
 
   #after(number: number): SegmentReader[] {

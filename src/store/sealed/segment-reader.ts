@@ -49,8 +49,10 @@ export class SegmentReader {
   /** Returns a key's next few versions from a block on, or undefined if it has none. */
   timelineFrom(key: Uint8Array, block: number): Timeline | undefined {
     const row = this.#findRow(atBlock(key, block))
-    const timeline = row && decodeTimeline(row)
-    return timeline && { ...timeline, versions: timeline.versions.filter((one) => one.block >= block) }
+    if (row === undefined) return undefined
+
+    const { plain, versions } = decodeTimeline(row)
+    return { key, plain, versions: versions.filter((one) => one.block >= block) }
   }
 
   /** Returns the value of a constant. */
@@ -80,7 +82,7 @@ export class SegmentReader {
     }
   }
 
-  /** Returns the first row at or after `probe`, if it belongs to the same timeline. */
+  /** Returns the first row at or after `probe`, if it belongs to the same timeline. Its key is valid until the next call. */
   #findRow(probe: Uint8Array): Row | undefined {
     const chunk = this.#chunk(probe)
     if (chunk === undefined) return undefined

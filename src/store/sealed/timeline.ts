@@ -33,7 +33,7 @@ export const Kind = {
   slot: 3,
   /** `account ‖ slot`, a constant: a slot that a block has deleted. Only stores that can list slots write it. */
   deleted: 4,
-  /** `account`: a block has deleted a slot whose plain key is unknown. Only those stores write it. */
+  /** `account ‖ slot hash`, a constant: likewise, if the slot's plain key is unknown. */
   deletedHash: 5,
   /** `code hash`, a constant: code that a change has replaced. */
   code: 6,

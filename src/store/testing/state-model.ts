@@ -5,6 +5,7 @@
  */
 import assert from 'node:assert/strict'
 import * as fc from 'fast-check'
+import { keccak256 as keccakWithoutWasm } from 'viem'
 import type { AccountChange, Code, SlotChange } from '#ethereum/chain/delta/delta.ts'
 import { deltaHash } from '#ethereum/chain/delta/delta-hash.ts'
 import type { Frame } from '#ethereum/chain/block/frame.ts'
@@ -15,6 +16,7 @@ import { bigintFrom, bigintTo, concatBytes, fromHex, toHex } from '#base/lib/byt
 import { faultCode } from '#base/lib/fault.ts'
 import { copyLog } from '#store/log-index/log-rows.ts'
 import { slotsOf } from '#store/preimages.ts'
+import { accountIn, Tag } from '#store/rows/rows.ts'
 import type { StoreView } from '#store/store-view.ts'
 import type { Store } from '#store/store.ts'
 import { createChainBuilder, headerOf, makeAddress, withoutPreimages } from './frame-builder.ts'
@@ -32,7 +34,7 @@ const CODES: readonly (Code | undefined)[] = [
  * The number of the genesis block. The store divides its history into ranges of blocks, one of which ends at
  * 127, so the commands cross that boundary.
  */
-const FIRST_NUMBER = 125
+export const FIRST_NUMBER = 125
 
 interface Account {
   readonly nonce: number
@@ -119,6 +121,17 @@ export interface Subject {
   readonly close: () => Promise<void>
 }
 
+/** Returns a block's changed keys in a form that two stores can compare. */
+export function changesOf(storeView: StoreView, number: number) {
+  const { keys, cleared, preimages } = storeView.changedBy(number)
+  const wiped = cleared.map((account) => toHex(account))
+
+  // No caller is shown the slots of a cleared account.
+  const shown = keys.filter((key) => key[0] !== Tag.slot || !wiped.includes(toHex(accountIn(key))))
+  const plain = preimages && Object.entries(preimages).map(([name, column]) => `${name} ${toHex(column)}`)
+  return { keys: shown.map((key) => toHex(key)), wiped, plain: plain?.sort() }
+}
+
 export interface Outcome {
   /** The remaining frames of the chain, and their genesis. */
   readonly frames: readonly Frame[]
@@ -147,8 +160,10 @@ export async function runAgainstModel(subject: Subject, commands: readonly Comma
   return model.outcome()
 }
 
-class Model {
+export class Model {
   readonly builder = createChainBuilder({ number: FIRST_NUMBER })
+  /** The state after every block that was built, by the block's hash. */
+  readonly #states = new Map<string, State>()
   #blocks: Block[] = [{ made: this.builder.genesis, state: { accounts: new Map(), slots: new Map() } }]
   #historyFrom = FIRST_NUMBER
   #sequence = 1
@@ -166,7 +181,7 @@ class Model {
       case 'undoAndReapply': {
         const undone = this.#undo(store)
         if (undone === undefined) return
-        this.#commit(store, (writer) => writer.apply(undone.frame))
+        this.commit(store, (writer) => writer.apply(undone.frame))
         this.#blocks.push({ made: undone.frame, state: undone.state })
         return
       }
@@ -191,17 +206,25 @@ class Model {
     assert.equal(storeView.historyFrom, this.#historyFrom)
     assert.equal(storeView.heads.head.number, this.#head().number)
 
-    this.#blocks.forEach(({ made, state }) => {
+    for (const { made } of this.#blocks) {
       compareChain(storeView, made)
       const { number } = headerOf(made)
-      if (number < this.#historyFrom) return
-      compareState(storeView, number, state)
-      compareSlotKeys(storeView, number, { state, hasHashedFrames: this.#hasHashedFrames })
-    })
+      if (number >= this.#historyFrom) this.compareAt(storeView, number)
+    }
 
     assert.equal(storeView.header(this.#head().number + 1), undefined)
     assert.equal(storeView.hashAt(FIRST_NUMBER - 1), undefined)
     storeView.release()
+  }
+
+  /** Compares the state after a block of any store that has applied the model's frames. */
+  compareAt(storeView: StoreView, number: number): void {
+    const hash = storeView.hashAt(number) as string
+    const state = number === FIRST_NUMBER ? (this.#blocks[0] as Block).state : this.#states.get(hash)
+    assert.ok(state !== undefined, `block ${number} is one of the model's`)
+
+    compareState(storeView, number, state)
+    compareSlotKeys(storeView, number, { state, hasHashedFrames: this.#hasHashedFrames })
   }
 
   outcome(): Outcome {
@@ -215,7 +238,7 @@ class Model {
     return { ...block, number: headerOf(block.made).number }
   }
 
-  #commit(store: Store, change: Parameters<Store['commit']>[0]): void {
+  commit(store: Store, change: Parameters<Store['commit']>[0]): void {
     this.#sequence += 1
     assert.equal(store.commit(change), this.#sequence)
   }
@@ -245,8 +268,9 @@ class Model {
     const frame = hasPreimages ? plain : withoutPreimages(plain)
     this.#hasHashedFrames ||= frame !== plain
 
-    this.#commit(store, (writer) => writer.apply(frame))
+    this.commit(store, (writer) => writer.apply(frame))
     this.#blocks.push({ made: frame, state: after })
+    this.#states.set(frame.block.header.hash, after)
   }
 
   /** Undoes the head block and returns it. At the end of the history it expects a fault, and returns undefined. */
@@ -260,7 +284,7 @@ class Model {
     }
 
     let undone: Frame | undefined
-    this.#commit(store, (writer) => {
+    this.commit(store, (writer) => {
       undone = writer.undo()
     })
 
@@ -274,7 +298,7 @@ class Model {
   #prune(store: Store, keep: number, rowsMax: number): void {
     const target = Math.max(FIRST_NUMBER, this.#head().number - keep)
     for (let done = false; !done;) {
-      this.#commit(store, (writer) => {
+      this.commit(store, (writer) => {
         done = writer.pruneHistory(target, rowsMax)
       })
     }
@@ -446,5 +470,6 @@ function codeHash(code: number): Uint8Array {
 }
 
 function makeCode(seed: number, length: number): Code {
-  return { hash: new Uint8Array(32).fill(seed), code: new Uint8Array(length).fill(seed) }
+  const code = new Uint8Array(length).fill(seed)
+  return { hash: keccakWithoutWasm(code, 'bytes'), code }
 }

@@ -53,7 +53,7 @@ export interface Finality {
 }
 
 const ZERO32 = `0x${'00'.repeat(32)}` as Hex
-const FEE_RECIPIENT: Hex = '0x00000000000000000000000000000000000fee00'
+export const FEE_RECIPIENT: Hex = '0x00000000000000000000000000000000000fee00'
 const SLOT_SECONDS = 12
 const GAS_LIMIT = 60_000_000
 export const DEVNET_CHAIN_ID = 1_337

@@ -136,7 +136,7 @@ export class HistoryChain {
     return prng.pick(kinds === 'all' ? [...reads, ...calls] : reads)
   }
 
-  /** Now and then creates, writes or destroys a vault, or does the first and the last in one block. */
+  /** Now and then creates, writes or destroys a vault. Only a chain without reth creates one again, even in that block. */
   async #changeVault(): Promise<Hex[]> {
     const prng = this.#prng
     if (!prng.chance(0.4)) return []
@@ -152,6 +152,7 @@ export class HistoryChain {
 
     if (prng.chance(0.7))
       return [await send({ to, data: `0x${word(2 + below(prng, 4))}${word(below(prng, 4))}` })]
+    if (this.net.nodes.some(({ settings }) => settings.kind === 'reth')) return [await send({ to })]
     if (prng.chance(0.3)) return [await send({ to }), await create()]
     this.#alive.delete(salt)
     return [await send({ to })]

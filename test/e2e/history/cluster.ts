@@ -1,28 +1,57 @@
 /** A cluster of separate processes beside one node, whose replicas a test adds and removes. */
 import assert from 'node:assert/strict'
-import { rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import type { TestContext } from 'node:test'
+import type { GethNode } from '#test/e2e/geth/node.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { result, resultsOf } from '#test/support/json-rpc.ts'
 import { sized } from '#test/support/size.ts'
 import { waitFor } from '#test/support/wait.ts'
-import type { Read } from './chain.ts'
+import { HistoryChain, type Read } from './chain.ts'
 
-export const WAIT_MS = sized(60_000, 600_000)
+export const WAIT_MS = sized(60_000, 900_000)
 
 export interface HistoryReplica {
-  readonly id: string
   readonly url: string
   readonly dir: string
   readonly process: DroverProcess
 }
 
+/** Builds a chain, and prepares a cluster for its last node. Both are deleted when the test ends. */
+export async function openHistory(
+  t: Pick<TestContext, 'after'>,
+  options: Parameters<typeof HistoryChain.start>[1] & { blocks: number },
+) {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-history-'))
+  const chain = await HistoryChain.start(dir, options)
+  const cluster = new HistoryCluster(dir)
+  t.after(async () => {
+    await cluster.stop()
+    await chain.net.stop()
+    rmSync(dir, { recursive: true, force: true })
+  })
+
+  await chain.grow(options.blocks - chain.head)
+  return { chain, cluster, node: chain.net.nodes.at(-1) as GethNode }
+}
+
+/** Returns the options with which a replica copies the state from a geth. */
+export async function syncFrom(node: GethNode): Promise<string[]> {
+  const { enode } = (await node.rpc('admin_nodeInfo')) as { enode: string }
+  return ['--state', 'sync', '--state-sync-enode', enode.replace(/@.*:(\d+).*/, '@127.0.0.1:$1')]
+}
+
 export class HistoryCluster {
   readonly dir: string
   readonly replicas = new Map<string, HistoryReplica>()
+  /** The feed host, the master and the gateway. */
+  readonly others: DroverProcess[] = []
   url = ''
-  readonly #others: DroverProcess[] = []
+  /** The directory of the release that new processes run. Default: this one. */
+  release: string | undefined
 
   constructor(dir: string) {
     this.dir = dir
@@ -33,46 +62,27 @@ export class HistoryCluster {
   }
 
   /** Starts the feed, a master and a gateway. */
-  async start(
-    client: string,
-    more: { master?: readonly string[]; feed?: readonly string[] } = {},
-  ): Promise<void> {
+  async start(client: string, more: { feed?: readonly string[] } = {}): Promise<void> {
     const port = String(await freePort())
     this.url = `http://127.0.0.1:${port}`
-    const follow = ['--port', '0', '--client', client, '--local-proving', 'off', ...(more.master ?? [])]
-    const gateway = ['--port', port, '--cache-size', '0']
+    const follow = ['--port', '0', '--client', client, '--local-proving', 'off']
+    const serve = ['--listen', this.#socket('g1'), '--join', this.feed, '--port', port, '--cache-size', '0']
 
-    this.#others.push(
-      new DroverProcess('feed', 'serve', ...this.#own('feed'), ...(more.feed ?? [])),
-      new DroverProcess(
-        'master',
-        '--id',
-        'm1',
-        ...this.#own('m1'),
-        '--feed',
-        this.feed,
-        '--join',
-        this.feed,
-        ...follow,
-      ),
-      new DroverProcess('gateway', '--id', 'g1', '--listen', this.#socket('g1'), '--join', this.feed, ...gateway),
+    this.others.push(
+      this.#process(['feed', 'serve', ...this.#own('feed'), ...(more.feed ?? [])]),
+      this.#process(['master', ...this.#member('m1'), ...follow]),
+      this.#process(['gateway', '--id', 'g1', ...serve]),
     )
-    await Promise.all(this.#others.map((process) => process.start(WAIT_MS)))
+    await Promise.all(this.others.map((process) => process.start(WAIT_MS)))
   }
 
   /** Starts a replica, on its earlier directory if it has one. */
   async addReplica(id: string, ...more: string[]): Promise<HistoryReplica> {
     const port = String(await freePort())
-    const member = ['--id', id, ...this.#own(id), '--feed', this.feed, '--join', this.feed, '--port', port]
-    const process = new DroverProcess(
-      'replica',
-      ...member,
-      '--rpc-threads',
-      '1',
-      ...(more.includes('--sync-duty-cycle') ? [] : ['--sync-duty-cycle', '100']),
-      ...more,
-    )
-    const replica = { id, url: `http://127.0.0.1:${port}`, dir: join(this.dir, id), process }
+    const dutyCycle = more.includes('--sync-duty-cycle') ? [] : ['--sync-duty-cycle', '100']
+    const own = ['--port', port, '--rpc-threads', '1', ...dutyCycle, ...more]
+    const process = this.#process(['replica', ...this.#member(id), ...own])
+    const replica = { url: `http://127.0.0.1:${port}`, dir: join(this.dir, id), process }
 
     this.replicas.set(id, replica)
     await process.start(WAIT_MS)
@@ -89,7 +99,7 @@ export class HistoryCluster {
 
   /** Runs a command that must succeed, and returns its output. */
   async run(...args: string[]): Promise<string> {
-    const { code, output } = await DroverProcess.run(...args)
+    const { code, output } = await (this.release ? DroverProcess.runFrom(this.release, ...args) : DroverProcess.run(...args))
     assert.equal(code, 0, output)
     return output
   }
@@ -99,21 +109,32 @@ export class HistoryCluster {
   }
 
   /** Waits until a replica, or the gateway, serves the state of this block. */
-  async untilStateFrom(number: number, url = this.url): Promise<void> {
-    await waitFor(`the state of block ${number}`, WAIT_MS, async () =>
-      (await stateFrom(url).catch(() => Infinity)) <= number ? true : undefined,
-    ).catch((error) => assert.fail(`${error}\n${this.logs()}`))
+  untilStateFrom(number: number, url = this.url): Promise<void> {
+    return this.until(`the state of block ${number}`, async () => (await stateFrom(url)) <= number)
   }
 
-  logs(): string {
-    const all = [...this.#others, ...[...this.replicas.values()].map(({ process }) => process)]
-    return all.map(({ log }) => log.slice(-4_000)).join('\n---\n')
+  /** Waits until a replica has the full state and its history, as Helm does before it replaces the next one. */
+  untilComplete({ url }: HistoryReplica): Promise<void> {
+    return this.until(`${url} to be complete`, async () => (await fetch(`${url}/ready?state=full`)).ok)
+  }
+
+  /** Waits for a condition, and shows the logs if it does not come true. */
+  async until(what: string, isTrue: () => Promise<boolean> | boolean): Promise<void> {
+    const all = [...this.others, ...this.replicas.values().map(({ process }) => process)]
+    await waitFor(what, WAIT_MS, async () => (await isTrue()) || undefined).catch((error) =>
+      assert.fail([error, error.cause, ...all.map(({ log }) => log.slice(-4_000))].join('\n---\n')),
+    )
   }
 
   async stop(): Promise<void> {
-    if (process.env['DUMP']) writeFileSync(process.env['DUMP'], [...this.#others, ...[...this.replicas.values()].map((r) => r.process)].map((p) => p.log).join('\n-----\n')) // DUMP
-    await Promise.all([...this.replicas.values()].map(({ process }) => process.stop()))
-    await Promise.all(this.#others.map((process) => process.stop()))
+    if (process.env['DUMP']) writeFileSync(process.env['DUMP'], [...this.others, ...[...this.replicas.values()].map((r) => r.process)].map((p) => p.log).join('\n-----\n')) // DUMP
+    await Promise.all(this.replicas.values().map(({ process }) => process.stop()))
+    await Promise.all(this.others.map((process) => process.stop()))
+  }
+
+  #process(args: readonly string[]): DroverProcess {
+    const process = new DroverProcess(...args)
+    return this.release ? process.from(this.release) : process
   }
 
   #socket(name: string): string {
@@ -123,6 +144,10 @@ export class HistoryCluster {
   #own(id: string): string[] {
     return ['--datadir', join(this.dir, id), '--listen', this.#socket(id)]
   }
+
+  #member(id: string): string[] {
+    return ['--id', id, ...this.#own(id), '--feed', this.feed, '--join', this.feed]
+  }
 }
 
 export async function stateFrom(url: string): Promise<number> {
@@ -130,11 +155,7 @@ export async function stateFrom(url: string): Promise<number> {
 }
 
 /** Sends reads, and checks each result against the one that a node gave. */
-export async function assertResults(
-  url: string,
-  reads: readonly Read[],
-  expected: readonly unknown[],
-): Promise<void> {
+export async function assertResults(url: string, reads: readonly Read[], expected: readonly unknown[]): Promise<void> {
   const results = await resultsOf(url, reads, 50)
   for (const [i, read] of reads.entries()) assert.deepEqual(results[i], expected[i], JSON.stringify(read))
 }

@@ -1,19 +1,16 @@
 /** A cluster imports the state history from before its feed, and then replaces the archive node that supplied it. */
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
-import { type TestContext, test } from 'node:test'
+import { test } from 'node:test'
 import { createPrng } from '#base/lib/prng.ts'
 import { below } from '#test/bench/workload/world.ts'
-import { toHex } from '#test/e2e/geth/devnet.ts'
+import { FEE_RECIPIENT } from '#test/e2e/geth/devnet.ts'
 import { startProxy } from '#test/e2e/geth/dishonest/proxy.ts'
 import type { GethNode } from '#test/e2e/geth/node.ts'
 import { result, resultsOf, rpcCall } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { sized } from '#test/support/size.ts'
-import { HistoryChain } from './chain.ts'
-import { assertResults, HistoryCluster, stateFrom } from './cluster.ts'
+import type { HistoryChain } from './chain.ts'
+import { assertResults, openHistory, stateFrom, syncFrom } from './cluster.ts'
 
 const BLOCKS = sized(300, 2_000)
 const READS = sized(1_500, 20_000)
@@ -27,25 +24,6 @@ const WITH_PEERS = { args: ['--maxpeers', '5'] }
 /** geth ignores this fork, and reth reports it, so that a master has no rules. */
 const UNKNOWN_FORK = { mysteryTime: 0 }
 
-async function open(t: TestContext, options: Parameters<typeof HistoryChain.start>[1] & { blocks: number }) {
-  const dir = mkdtempSync(join(tmpdir(), 'drover-import-'))
-  const chain = await HistoryChain.start(dir, options)
-  const cluster = new HistoryCluster(dir)
-  t.after(async () => {
-    await cluster.stop()
-    await chain.net.stop()
-    rmSync(dir, { recursive: true, force: true })
-  })
-
-  await chain.grow(options.blocks - chain.head)
-  return { chain, cluster, node: chain.net.nodes.at(-1) as GethNode }
-}
-
-async function syncFrom(node: GethNode): Promise<string[]> {
-  const { enode } = (await node.rpc('admin_nodeInfo')) as { enode: string }
-  return ['--state', 'sync', '--state-sync-enode', enode.replace(/@.*:(\d+).*/, '@127.0.0.1:$1')]
-}
-
 function drawReads(chain: HistoryChain, kinds: 'reads' | 'all') {
   const prng = createPrng('reads')
   return Array.from({ length: READS }, () => chain.draw(prng, below(prng, chain.head + 1), kinds))
@@ -55,7 +33,7 @@ test(
   'a cluster imports the history of an archive geth, resumes after a kill, and replaces it',
   needs('geth'),
   async (t) => {
-    const { chain, cluster, node } = await open(t, {
+    const { chain, cluster, node } = await openHistory(t, {
       nodes: [PATH_ARCHIVE],
       cancunAt: BLOCKS / 2,
       blocks: BLOCKS,
@@ -96,7 +74,7 @@ test(
   needs('geth', 'reth-binary'),
   async (t) => {
     const reth = { kind: 'reth', args: ['--http.api', 'eth,net,web3,debug,admin,reth'] } as const
-    const { chain, cluster, node } = await open(t, {
+    const { chain, cluster, node } = await openHistory(t, {
       nodes: [WITH_PEERS, reth],
       config: UNKNOWN_FORK,
       cancunAt: BLOCKS / 2,
@@ -120,10 +98,7 @@ test(
 
 /** What a node claims about the oldest imported block's fee recipient, whose balance every block changes. */
 const LIES = {
-  'falsifies a change': (account: Record<string, unknown>) => {
-    account['original_info'] = { ...(account['original_info'] as object), balance: '0x1234' }
-    return account
-  },
+  'falsifies a change': (account) => ({ ...account, original_info: { ...account.info, balance: '0x1234' } }),
   'leaves out a change': () => undefined,
 }
 
@@ -133,7 +108,7 @@ for (const [what, lie] of Object.entries(LIES))
     needs('geth', 'reth-binary'),
     async (t) => {
       const reth = { kind: 'reth', args: ['--http.api', 'eth,net,web3,debug,admin,reth'] } as const
-      const { chain, cluster, node } = await open(t, {
+      const { chain, cluster, node } = await openHistory(t, {
         nodes: [WITH_PEERS, reth],
         config: UNKNOWN_FORK,
         cancunAt: 0,
@@ -144,8 +119,7 @@ for (const [what, lie] of Object.entries(LIES))
         if (method !== 'reth_getBlockExecutionOutcome' || params[0] !== oldest) return json
         const response = JSON.parse(json)
         const { state } = response.result.bundle
-        const sender = chain.builder.world.traders[0]?.toLowerCase() as string
-        state[sender] = lie(state[sender])
+        state[FEE_RECIPIENT] = lie(state[FEE_RECIPIENT])
         return JSON.stringify(response)
       })
       t.after(() => proxy.stop())
@@ -160,9 +134,6 @@ for (const [what, lie] of Object.entries(LIES))
       await replica.process.waitForLog(/do not lead to the state root of block 0/)
       assert.ok((await stateFrom(replica.url)) >= 50)
       assert.match(await cluster.status(), /import of old state history has stopped/)
-      assert.equal(
-        await result(cluster.url, 'eth_getBalance', [chain.builder.world.traders[0], toHex(0)]),
-        await node.rpc('eth_getBalance', chain.builder.world.traders[0], '0x0'),
-      )
+      assert.equal(await result(cluster.url, 'eth_getBalance', [FEE_RECIPIENT, '0x0']), '0x0')
     },
   )

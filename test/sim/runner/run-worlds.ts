@@ -1,5 +1,5 @@
 /**
- * Runs the control store and head switch simulations of `npm run sim`. Each has several setups ("worlds"); a
+ * Runs the control store, head switch and history simulations of `npm run sim`. Each has several setups ("worlds"); a
  * scenario name selects all of them (`control`) or one (`control-etcd`). The exhaustive head switch search
  * uses no randomness: its seed is the number of the search to run.
  */
@@ -8,6 +8,7 @@ import { once } from 'node:events'
 import { CONTROL_WORLDS } from '#sim/control/run-seed.ts'
 import { SEARCHES } from '#sim/head-switch/explore.ts'
 import { HEAD_SWITCH_WORLDS } from '#sim/head-switch/worlds.ts'
+import { HISTORY_WORLDS } from '#sim/history/worlds.ts'
 import type { Driver } from '#sim/scenario/run-seed.ts'
 import { createWorld, type World } from '#sim/world/world.ts'
 import { exitWithError } from '#tools/lib/flags.ts'
@@ -25,14 +26,20 @@ interface Seeds {
 
 type RunWorld = (world: World, drive: Driver) => Promise<Readonly<Record<string, number>>>
 
+const SUBJECTS: Record<string, Record<string, RunWorld>> = {
+  control: CONTROL_WORLDS,
+  'head-switch': HEAD_SWITCH_WORLDS,
+  history: HISTORY_WORLDS,
+}
+
 /** Runs the seeds in order and stops at the first failure. Returns true if all of them passed. */
 export async function runWorlds(
   scenario: string,
   { from, seeds, seconds = Infinity, verbosity }: Seeds & { readonly verbosity: 'short' | 'full' },
 ): Promise<boolean> {
   if (scenario === 'head-switch-search') return SEARCHES.slice(from - 1, from - 1 + seeds).every(runSearch)
-  const subject = scenario.startsWith('head-switch') ? 'head-switch' : 'control'
-  const worlds: Record<string, RunWorld> = subject === 'head-switch' ? HEAD_SWITCH_WORLDS : CONTROL_WORLDS
+  const subject = Object.keys(SUBJECTS).find((name) => scenario.startsWith(name)) as string
+  const worlds = SUBJECTS[subject] ?? {}
   const all = Object.keys(worlds)
   const names = all.filter((name) => scenario === subject || scenario === `${subject}-${name}`)
   if (names.length === 0)

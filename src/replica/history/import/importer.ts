@@ -110,7 +110,9 @@ export class Importer {
       if (error.code === 'history/unproven') return this.#distrust(error)
 
       // Keep what has been imported, and go on with whichever node answers.
-      this.#end({ retryMs: SHORT_RETRY_MS, reason: this.#plan && error.message })
+      const hasBegun = this.#plan !== undefined
+      this.#end({ retryMs: SHORT_RETRY_MS, reason: hasBegun ? error.message : undefined })
+      if (hasBegun) return false
       throw error
     }
   }
