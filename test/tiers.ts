@@ -46,6 +46,7 @@ export const SLOW_UNIT_FILES: readonly string[] = [
 /** CI runs these, but lacks a peer for one of their tests. The nightly job runs them again, once a week. */
 export const PARTLY_SKIPPED_FILES: readonly string[] = [
   'test/e2e/clients/state-changes.e2e.test.ts',
+  'test/e2e/history/import.e2e.test.ts',
   'test/e2e/snapshot/storage.test.ts',
 ]
 
@@ -194,7 +195,7 @@ export const LONG_FILES: readonly string[] = [
   'test/e2e/geth/trace-format.e2e.test.ts',
   'test/e2e/geth/transports.e2e.test.ts',
   'test/e2e/geth/unusual-genesis.e2e.test.ts',
-  'test/e2e/history/import.e2e.test.ts',
+  'test/e2e/history/replace.e2e.test.ts',
   'test/e2e/history/upgrade.e2e.test.ts',
   'test/e2e/import/state-import.e2e.test.ts',
   'test/e2e/kafka/cluster.e2e.test.ts',

@@ -54,7 +54,11 @@ export class ObjectDisk implements ObjectFiles {
     return {
       address: incarnation.name,
       list: async (folder) =>
-        this.list(folder).map(([file, { content, writtenAtMs }]) => ({ file, bytes: content.length, writtenAtMs })),
+        this.list(folder).map(([file, { content, writtenAtMs }]) => ({
+          file,
+          bytes: content.length,
+          writtenAtMs,
+        })),
       get: async (name) => this.readAll(name)?.slice(),
       put: (name, content) =>
         change(() => {

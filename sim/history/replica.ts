@@ -5,7 +5,11 @@ import { aborted } from '#base/lib/abort.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { Horizon } from '#base/lib/options.ts'
 import { openScope } from '#base/lib/scope.ts'
-import { createStateRequester, createStateResponder, type StateRequester } from '#cluster/link/codec/state-sync.ts'
+import {
+  createStateRequester,
+  createStateResponder,
+  type StateRequester,
+} from '#cluster/link/codec/state-sync.ts'
 import { Repository } from '#cluster/snapshot/repository/repository.ts'
 import { Catalog } from '#replica/history/catalog.ts'
 import { Keeper } from '#replica/history/keeper.ts'
@@ -69,7 +73,11 @@ export class HistoryReplica {
   }
 
   #chainOpener(): OpenChain {
-    return createChainOpener({ locations: [this.files], checksum, onMissing: (name) => this.damaged.add(name) })
+    return createChainOpener({
+      locations: [this.files],
+      checksum,
+      onMissing: (name) => this.damaged.add(name),
+    })
   }
 
   async #run(incarnation: Incarnation): Promise<void> {
@@ -107,17 +115,27 @@ export class HistoryReplica {
     scope.spawn('keep the state history', async (signal) => {
       while (sharedStatus.sequence() === 0) await clock.sleep(POLL_MS, signal)
 
-      const objects = { ...this.files.open(incarnation, this.faults), reportDamage: (chunk: string) => void this.damaged.add(chunk) }
+      const objects = {
+        ...this.files.open(incarnation, this.faults),
+        reportDamage: (chunk: string) => void this.damaged.add(chunk),
+      }
       const sha256 = async (bytes: Uint8Array): Promise<string> => hash('sha256', bytes)
-      const addresses = () => this.#deps.replicas.filter((other) => other !== this).map(({ process }) => process.name)
+      const addresses = () =>
+        this.#deps.replicas.filter((other) => other !== this).map(({ process }) => process.name)
       const dial = async (address: string) => this.#dial(address, incarnation)
 
       const keeper = new Keeper(
         { window, segmentBlocks: SEGMENT_BLOCKS, loadPercent: 100 },
         {
           store: openStore(kv, { compress: noCompression }),
-          catalog: new Catalog(new Repository([objects], { sha256, checksum, chunkBytesMax: CHUNK_BYTES_MAX }), clock),
-          sources: new Sources({ isAlone: false }, { addresses, dial, clock, random, log, signal, snapshots: undefined }),
+          catalog: new Catalog(
+            new Repository([objects], { sha256, checksum, chunkBytesMax: CHUNK_BYTES_MAX }),
+            clock,
+          ),
+          sources: new Sources(
+            { isAlone: false },
+            { addresses, dial, clock, random, log, signal, snapshots: undefined },
+          ),
           openChain: this.#chainOpener(),
           takeDamaged: () => [...this.damaged].filter((chunk) => this.damaged.delete(chunk)),
           async publish(publication) {
@@ -132,7 +150,10 @@ export class HistoryReplica {
           log: { ...log, info: (message, fields) => this.#onInfo(message, () => log.info(message, fields)) },
         },
       )
-      this.#respond = createStateResponder({ ...sealedObjectHandlers(objects, this.files, clock), segments: keeper.serveSegments })
+      this.#respond = createStateResponder({
+        ...sealedObjectHandlers(objects, this.files, clock),
+        segments: keeper.serveSegments,
+      })
       await keeper.run(signal)
     })
 

@@ -34,7 +34,10 @@ const SAMPLE_MS = 400
 /** Several idle surveys, and the time for which unused chunks are kept. */
 const RECOVERY_MS = 120_000
 const ALL: Horizon = { kind: 'all' }
-const WINDOWS: readonly Horizon[] = [ALL, ...[130, 170, 260].map((blocks) => ({ kind: 'blocks', blocks }) as const)]
+const WINDOWS: readonly Horizon[] = [
+  ALL,
+  ...[130, 170, 260].map((blocks) => ({ kind: 'blocks', blocks }) as const),
+]
 
 export const HISTORY_WORLDS = {
   replicas: (world: World, drive: Driver) => new HistoryWorld(world).run(drive),
@@ -63,7 +66,12 @@ class HistoryWorld {
     this.#random = world.random.child('history')
     this.#reference.initialise(this.#model.builder.identity, this.#model.builder.genesis)
 
-    const deps = { world, feed: this.#feed, replicas: this.#replicas, count: (what: string) => this.#count(what) }
+    const deps = {
+      world,
+      feed: this.#feed,
+      replicas: this.#replicas,
+      count: (what: string) => this.#count(what),
+    }
     for (const [i, window] of [ALL, this.#random.pick(WINDOWS), this.#random.pick(WINDOWS)].entries())
       this.#replicas.push(new HistoryReplica(`replica-${i}`, window, deps))
   }
@@ -81,14 +89,24 @@ class HistoryWorld {
     this.#blocks = drawn.filter((one) => one.kind === 'apply')
     await this.#feed.begin()
     for (const { process } of this.#replicas) process.start()
-    repeat(() => BLOCK_MS, () => this.#grow())
-    repeat(() => this.#random.between(FAULT_MS.min, FAULT_MS.max), () => this.#injectFault())
-    repeat(() => SAMPLE_MS, () => this.#sample())
+    repeat(
+      () => BLOCK_MS,
+      () => this.#grow(),
+    )
+    repeat(
+      () => this.#random.between(FAULT_MS.min, FAULT_MS.max),
+      () => this.#injectFault(),
+    )
+    repeat(
+      () => SAMPLE_MS,
+      () => this.#sample(),
+    )
     await runUntil(faultsMs + 2 * FAULT_MS.max)
 
     for (const report of this.#flipped) report()
     await runUntil(faultsMs + RECOVERY_MS)
-    for (const replica of this.#replicas) this.#check(replica, 'live', (view) => this.#checkRecovered(replica, view))
+    for (const replica of this.#replicas)
+      this.#check(replica, 'live', (view) => this.#checkRecovered(replica, view))
     return this.#counts
   }
 
@@ -115,7 +133,8 @@ class HistoryWorld {
     const random = this.#random
     const any = random.pick(this.#replicas)
     const fragile = random.pick(this.#replicas.slice(1))
-    const later = (act: () => void): void => void this.#world.scheduler.after(random.between(50, FAULT_MS.max), undefined, act)
+    const later = (act: () => void): void =>
+      void this.#world.scheduler.after(random.between(50, FAULT_MS.max), undefined, act)
     const restart = ({ process }: HistoryReplica, reason: string): void => {
       process.kill(reason)
       later(() => process.start())
@@ -137,7 +156,8 @@ class HistoryWorld {
       'lost files': () => {
         restart(fragile, 'loses files')
         const share = random.pick([0.1, 1])
-        for (const name of fragile.files.objects.keys()) if (random.chance(share)) fragile.files.objects.delete(name)
+        for (const name of fragile.files.objects.keys())
+          if (random.chance(share)) fragile.files.objects.delete(name)
         this.#impaired.add(fragile)
       },
       'changed windows': () => {
@@ -164,7 +184,9 @@ class HistoryWorld {
   }
 
   #sample(): void {
-    for (const replica of this.#replicas.filter(({ process, sharedStatus }) => process.isUp() && sharedStatus?.isReady()))
+    for (const replica of this.#replicas.filter(
+      ({ process, sharedStatus }) => process.isUp() && sharedStatus?.isReady(),
+    ))
       this.#check(replica, 'P1', (view) => {
         const isImpaired = this.#impaired.has(replica)
         if (view.catchingUpTo !== undefined) return
@@ -211,7 +233,10 @@ class HistoryWorld {
     const { files, window, sharedStatus } = replica
     const { head } = view.heads
     const wanted = this.#checkWindow(replica, view)
-    assert(head.hash === withView(this.#reference, ({ heads }) => heads.head.hash), 'the replica is at the head')
+    assert(
+      head.hash === withView(this.#reference, ({ heads }) => heads.head.hash),
+      'the replica is at the head',
+    )
     for (let number = view.historyFrom; number <= head.number; number++) this.#compare(view, number)
 
     const conditions = sharedStatus?.conditions().filter((code) => code.startsWith('history/'))
@@ -219,11 +244,17 @@ class HistoryWorld {
     assert(view.prunedTo >= head.number - 130, 'the rows of sealed blocks are deleted')
 
     const chain = view.sealedChain()
-    assert(chain.every(({ last }) => last.number > wanted), 'segments outside the window are pruned')
+    assert(
+      chain.every(({ last }) => last.number > wanted),
+      'segments outside the window are pruned',
+    )
     assert(window.kind !== 'all' || chain.length < BLOCKS / SEGMENT_BLOCKS / 3, 'segments are merged')
 
-    const chunksOf = (hash: string): Chunk[] => JSON.parse(fromUtf8(files.readAll(chunkName(hash)) as Uint8Array))
-    const used = new Set(chain.flatMap(({ index }) => [index, ...chunksOf(index.hash)].map(({ hash }) => hash)))
+    const chunksOf = (hash: string): Chunk[] =>
+      JSON.parse(fromUtf8(files.readAll(chunkName(hash)) as Uint8Array))
+    const used = new Set(
+      chain.flatMap(({ index }) => [index, ...chunksOf(index.hash)].map(({ hash }) => hash)),
+    )
     assert(files.list('segments').length === chain.length, 'every segment is served')
     assert(files.list('chunks').length === used.size, 'unused chunks are deleted')
   }

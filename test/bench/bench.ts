@@ -15,7 +15,7 @@ export interface BenchRow {
 }
 
 export interface BenchOptions {
-  /** True for a short run: at most 40 s, a quarter of an hour for `workload`, or a few minutes for `chains`, `cold`, `proxies`, `portable`, `reth` and `elastic`. */
+  /** True for a short run: at most 40 s, a quarter of an hour for `workload`, or a few minutes for `chains`, `cold`, `history`, `proxies`, `portable`, `reth` and `elastic`. */
   readonly quick: boolean
   /** Values of the benchmark's own flags. */
   readonly flags: Readonly<Record<string, string>>

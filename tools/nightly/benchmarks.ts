@@ -16,6 +16,7 @@ export const BENCHMARKS: Readonly<Record<string, readonly SmallestForm[]>> = {
   cold: [{ flags: '--rounds 1' }],
   elastic: [{ flags: '--rounds 1' }],
   'first-publisher': [{ flags: '--feed embedded' }],
+  history: [{ flags: '--rounds 1' }],
   idle: [{ flags: '' }],
   portable: [{ flags: '--rounds 1' }],
   precompiles: [{ flags: '--only modexp', needs: ['precompiles'] }],

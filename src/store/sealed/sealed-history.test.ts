@@ -30,7 +30,14 @@ type Step =
 const step: fc.Arbitrary<Step> = fc.oneof(
   { weight: 8, arbitrary: command.filter(({ kind }) => kind !== 'prune') },
   { weight: 2, arbitrary: fc.record({ kind: fc.constant('seal'), blocks: fc.integer({ min: 1, max: 5 }) }) },
-  { weight: 1, arbitrary: fc.record({ kind: fc.constant('merge'), at: fc.nat(2), count: fc.integer({ min: 2, max: 4 }) }) },
+  {
+    weight: 1,
+    arbitrary: fc.record({
+      kind: fc.constant('merge'),
+      at: fc.nat(2),
+      count: fc.integer({ min: 2, max: 4 }),
+    }),
+  },
   { weight: 2, arbitrary: fc.record({ kind: fc.constant('pruneRows'), keep: fc.nat(2) }) },
 )
 
@@ -51,7 +58,11 @@ class Sealing {
 
   open() {
     const { objects, wanted } = this.files
-    const openChain = createChainOpener({ locations: [objects], checksum, onMissing: (name) => wanted.add(name) })
+    const openChain = createChainOpener({
+      locations: [objects],
+      checksum,
+      onMissing: (name) => wanted.add(name),
+    })
     return openStore(this.kv, { compress: noCompression, policy: EAGER_MERGES, openChain })
   }
 
@@ -79,7 +90,8 @@ class Sealing {
       assert.deepEqual(merged, await this.seal(this.twin, merged.first, merged.last.number))
       this.publish(this.chain.toSpliced(each.at, inputs.length, merged))
     } else if (each.kind === 'pruneRows') {
-      if (this.chain.length > 0) model.commit(store, (writer) => writer.pruneSealedRows(this.top - each.keep, 3))
+      if (this.chain.length > 0)
+        model.commit(store, (writer) => writer.pruneSealedRows(this.top - each.keep, 3))
     } else if (!each.kind.startsWith('undo') || this.head > this.top) {
       model.run(store, each)
       this.twinModel.run(this.twin, each)
@@ -99,7 +111,9 @@ class Sealing {
   compare(): void {
     this.model.compare(this.store)
     for (let number = FIRST_NUMBER + 1; number <= this.head; number++) {
-      const [ours, twins] = [this.store, this.twin].map((store) => withView(store, (view) => changesOf(view, number)))
+      const [ours, twins] = [this.store, this.twin].map((store) =>
+        withView(store, (view) => changesOf(view, number)),
+      )
       assert.deepEqual(ours, twins, `the changes of block ${number}`)
     }
   }
@@ -127,7 +141,7 @@ test('a flipped bit in a segment is reported, and never changes a result', async
   let reported = 0
   for (const [name, { content }] of sealing.files.all)
     for (let at = 0; at < content.length; at += 1 + (content.length >> 2)) {
-      content[at] ^= 1
+      content[at] = Number(content[at]) ^ 1
       sealing.store = sealing.open()
       sealing.files.wanted.clear()
       try {
@@ -137,7 +151,7 @@ test('a flipped bit in a segment is reported, and never changes a result', async
         assert.deepEqual([...sealing.files.wanted], [name])
         reported++
       }
-      content[at] ^= 1
+      content[at] = Number(content[at]) ^ 1
     }
   assert.ok(reported >= sealing.files.all.size)
 })

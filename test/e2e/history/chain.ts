@@ -3,6 +3,7 @@
  * contracts that are destroyed with storage which that block does not touch, some to be created again at once.
  */
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { getContractAddress } from 'viem'
 import { createPrng, type Prng } from '#base/lib/prng.ts'
 import { fetchArtifacts } from '#test/bench/workload/artifacts.ts'
@@ -26,17 +27,30 @@ const FACTORY = {
 /** Returns a zero byte and the hash of the block 200 before this one. */
 const OLD_HASH = '0x60c843034060015260216000f3'
 const VAULTS = 12
-const HOLDERS = 300
 const FINALITY_LAG = 4
+const BLOCK_MS = 500
 
 export type Read = readonly [method: string, params: readonly unknown[]]
-type NodeKind = Partial<Pick<NodeSettings, 'scheme' | 'kind' | 'args'>>
+
+/** This archive has no old tries, so it cannot list the storage of a destroyed contract. */
+export const PATH_ARCHIVE = { scheme: 'path', args: ['--history.state', '0', '--maxpeers', '5'] } as const
+
+export interface ChainOptions {
+  readonly nodes: readonly Partial<Pick<NodeSettings, 'scheme' | 'kind' | 'args'>>[]
+  /** The number of the first block after Shanghai, which has all forks up to Osaka. */
+  readonly cancunAt: number
+  readonly config?: Json
+  /** Whether destroyed contracts are created again. */
+  readonly recreates?: boolean
+  readonly holders?: number
+  readonly traders?: number
+}
 
 export class HistoryChain {
   readonly net: Devnet
   /** All blocks from block 1 on. */
   readonly blocks: BuiltBlock[] = []
-  readonly builder = new ChainBuilder(HOLDERS, 20)
+  readonly builder: ChainBuilder
   pools: readonly Hex[] = []
 
   readonly #owner = new Wallet('vault owner')
@@ -44,21 +58,19 @@ export class HistoryChain {
   readonly #prng = createPrng('history')
   readonly #alive = new Set<number>()
   #withdrawals = 0
+  readonly #recreates: boolean
 
-  private constructor(dir: string) {
+  private constructor(dir: string, { holders = 300, traders = 20, recreates = false }: ChainOptions) {
+    this.builder = new ChainBuilder(holders, traders)
+    this.#recreates = recreates
     this.net = Devnet.open(dir)
   }
 
   /**
    * Starts the nodes in an empty directory, and deploys Uniswap. The first node builds the blocks.
-   *
-   * @param options.cancunAt the number of the first block after Shanghai, which has all forks up to Osaka
    */
-  static async start(
-    dir: string,
-    options: { nodes: readonly NodeKind[]; cancunAt: number; config?: Json },
-  ): Promise<HistoryChain> {
-    const chain = new HistoryChain(dir)
+  static async start(dir: string, options: ChainOptions): Promise<HistoryChain> {
+    const chain = new HistoryChain(dir, options)
     const { net, builder } = chain
     const artifacts = await fetchArtifacts(join(dir, 'packages'))
 
@@ -94,11 +106,21 @@ export class HistoryChain {
       const txs = [...special, ...(await this.builder.signTraffic(transactions))]
 
       const index = toHex(this.#withdrawals++)
-      const address = holder(below(this.#prng, 2 * HOLDERS))
+      const address = holder(below(this.#prng, 2 * this.builder.world.holders))
       const withdrawals = [{ index, validatorIndex: index, address, amount: toHex(1 + this.head) }]
       const finalized = this.blocks.at(-FINALITY_LAG)?.hash
       this.blocks.push(await this.net.produce({ txs, withdrawals, safe: finalized, finalized }))
     }
+  }
+
+  /** Adds blocks until a task has ended, as a snapshot needs that waits for finality. */
+  async growDuring<T>(task: Promise<T>): Promise<T> {
+    const ended = task.then(
+      () => true,
+      () => true,
+    )
+    while (!(await Promise.race([ended, sleep(BLOCK_MS, false)]))) await this.grow(1)
+    return task
   }
 
   /** Draws a read of the state after a block, a call there, or a trace of a transaction of its child. */
@@ -107,7 +129,7 @@ export class HistoryChain {
     const at = toHex(number)
     const vault = vaultAt(below(prng, VAULTS))
     const account = prng.pick([
-      holder(below(prng, 2 * HOLDERS)),
+      holder(below(prng, 2 * this.builder.world.holders)),
       prng.pick(world.traders),
       this.#delegator.address,
       vault,
@@ -136,7 +158,7 @@ export class HistoryChain {
     return prng.pick(kinds === 'all' ? [...reads, ...calls] : reads)
   }
 
-  /** Now and then creates, writes or destroys a vault. Only a chain without reth creates one again, even in that block. */
+  /** Now and then creates, writes or destroys a vault. It may create one again, even in that block. */
   async #changeVault(): Promise<Hex[]> {
     const prng = this.#prng
     if (!prng.chance(0.4)) return []
@@ -152,7 +174,7 @@ export class HistoryChain {
 
     if (prng.chance(0.7))
       return [await send({ to, data: `0x${word(2 + below(prng, 4))}${word(below(prng, 4))}` })]
-    if (this.net.nodes.some(({ settings }) => settings.kind === 'reth')) return [await send({ to })]
+    if (!this.#recreates) return [await send({ to })]
     if (prng.chance(0.3)) return [await send({ to }), await create()]
     this.#alive.delete(salt)
     return [await send({ to })]

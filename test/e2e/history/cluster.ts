@@ -3,14 +3,13 @@ import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import type { TestContext } from 'node:test'
 import type { GethNode } from '#test/e2e/geth/node.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { result, resultsOf } from '#test/support/json-rpc.ts'
 import { sized } from '#test/support/size.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { HistoryChain, type Read } from './chain.ts'
+import { type ChainOptions, HistoryChain, type Read } from './chain.ts'
 
 export const WAIT_MS = sized(60_000, 900_000)
 
@@ -22,8 +21,8 @@ export interface HistoryReplica {
 
 /** Builds a chain, and prepares a cluster for its last node. Both are deleted when the test ends. */
 export async function openHistory(
-  t: Pick<TestContext, 'after'>,
-  options: Parameters<typeof HistoryChain.start>[1] & { blocks: number },
+  t: { after(close: () => Promise<void>): void },
+  options: ChainOptions & { blocks: number },
 ) {
   const dir = mkdtempSync(join(tmpdir(), 'drover-history-'))
   const chain = await HistoryChain.start(dir, options)
@@ -99,7 +98,9 @@ export class HistoryCluster {
 
   /** Runs a command that must succeed, and returns its output. */
   async run(...args: string[]): Promise<string> {
-    const { code, output } = await (this.release ? DroverProcess.runFrom(this.release, ...args) : DroverProcess.run(...args))
+    const { code, output } = await (this.release
+      ? DroverProcess.runFrom(this.release, ...args)
+      : DroverProcess.run(...args))
     assert.equal(code, 0, output)
     return output
   }
@@ -109,8 +110,8 @@ export class HistoryCluster {
   }
 
   /** Waits until a replica, or the gateway, serves the state of this block. */
-  untilStateFrom(number: number, url = this.url): Promise<void> {
-    return this.until(`the state of block ${number}`, async () => (await stateFrom(url)) <= number)
+  untilStateFrom(number: number, url = this.url, waitMs = WAIT_MS): Promise<void> {
+    return this.until(`the state of block ${number}`, async () => (await stateFrom(url)) <= number, waitMs)
   }
 
   /** Waits until a replica has the full state and its history, as Helm does before it replaces the next one. */
@@ -119,15 +120,21 @@ export class HistoryCluster {
   }
 
   /** Waits for a condition, and shows the logs if it does not come true. */
-  async until(what: string, isTrue: () => Promise<boolean> | boolean): Promise<void> {
+  async until(what: string, isTrue: () => Promise<boolean> | boolean, waitMs = WAIT_MS): Promise<void> {
     const all = [...this.others, ...this.replicas.values().map(({ process }) => process)]
-    await waitFor(what, WAIT_MS, async () => (await isTrue()) || undefined).catch((error) =>
+    await waitFor(what, waitMs, async () => (await isTrue()) || undefined).catch((error) =>
       assert.fail([error, error.cause, ...all.map(({ log }) => log.slice(-4_000))].join('\n---\n')),
     )
   }
 
   async stop(): Promise<void> {
-    if (process.env['DUMP']) writeFileSync(process.env['DUMP'], [...this.others, ...[...this.replicas.values()].map((r) => r.process)].map((p) => p.log).join('\n-----\n')) // DUMP
+    if (process.env['DUMP'])
+      writeFileSync(
+        process.env['DUMP'],
+        [...this.others, ...[...this.replicas.values()].map((r) => r.process)]
+          .map((p) => p.log)
+          .join('\n-----\n'),
+      ) // DUMP
     await Promise.all(this.replicas.values().map(({ process }) => process.stop()))
     await Promise.all(this.others.map((process) => process.stop()))
   }
@@ -155,7 +162,11 @@ export async function stateFrom(url: string): Promise<number> {
 }
 
 /** Sends reads, and checks each result against the one that a node gave. */
-export async function assertResults(url: string, reads: readonly Read[], expected: readonly unknown[]): Promise<void> {
+export async function assertResults(
+  url: string,
+  reads: readonly Read[],
+  expected: readonly unknown[],
+): Promise<void> {
   const results = await resultsOf(url, reads, 50)
   for (const [i, read] of reads.entries()) assert.deepEqual(results[i], expected[i], JSON.stringify(read))
 }

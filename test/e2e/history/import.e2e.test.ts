@@ -9,17 +9,12 @@ import type { GethNode } from '#test/e2e/geth/node.ts'
 import { result, resultsOf, rpcCall } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { sized } from '#test/support/size.ts'
-import type { HistoryChain } from './chain.ts'
+import { type HistoryChain, PATH_ARCHIVE } from './chain.ts'
 import { assertResults, openHistory, stateFrom, syncFrom } from './cluster.ts'
 
 const BLOCKS = sized(300, 2_000)
 const READS = sized(1_500, 20_000)
 const ALL = ['--state-history', 'all']
-/** This archive has no old tries, so it cannot list the storage of a destroyed contract. */
-const PATH_ARCHIVE = {
-  scheme: 'path',
-  args: ['--gcmode', 'archive', '--history.state', '0', '--maxpeers', '5'],
-} as const
 const WITH_PEERS = { args: ['--maxpeers', '5'] }
 /** geth ignores this fork, and reth reports it, so that a master has no rules. */
 const UNKNOWN_FORK = { mysteryTime: 0 }
@@ -35,6 +30,7 @@ test(
   async (t) => {
     const { chain, cluster, node } = await openHistory(t, {
       nodes: [PATH_ARCHIVE],
+      recreates: true,
       cancunAt: BLOCKS / 2,
       blocks: BLOCKS,
     })
@@ -85,8 +81,10 @@ test(
     await chain.grow(8)
     await cluster.untilStateFrom(0)
 
+    // Take storage from geth, because reth 2.12 still returns the slots of a contract that it saw destroyed.
     const reads = drawReads(chain, 'reads')
-    const expected = await resultsOf(node.http, reads, 50)
+    const [ofGeth, ofReth] = await Promise.all(chain.net.nodes.map(({ http }) => resultsOf(http, reads, 50)))
+    const expected = reads.map(([method], i) => (method === 'eth_getStorageAt' ? ofGeth : ofReth)?.[i])
     await node.stop()
     await assertResults(cluster.url, reads, expected)
 
@@ -98,7 +96,10 @@ test(
 
 /** What a node claims about the oldest imported block's fee recipient, whose balance every block changes. */
 const LIES = {
-  'falsifies a change': (account) => ({ ...account, original_info: { ...account.info, balance: '0x1234' } }),
+  'falsifies a change': (account: { info: object }) => ({
+    ...account,
+    original_info: { ...account.info, balance: '0x1234' },
+  }),
   'leaves out a change': () => undefined,
 }
 
@@ -117,10 +118,10 @@ for (const [what, lie] of Object.entries(LIES))
       const oldest = chain.blocks[0]?.hash
       const proxy = await startProxy(node.http, (json, { method, params }) => {
         if (method !== 'reth_getBlockExecutionOutcome' || params[0] !== oldest) return json
-        const response = JSON.parse(json)
-        const { state } = response.result.bundle
+        const outcome = JSON.parse(json)
+        const { state } = outcome.bundle
         state[FEE_RECIPIENT] = lie(state[FEE_RECIPIENT])
-        return JSON.stringify(response)
+        return JSON.stringify(outcome)
       })
       t.after(() => proxy.stop())
 

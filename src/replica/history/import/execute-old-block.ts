@@ -159,7 +159,10 @@ function changesOf(
   const rewrittenSlots = recreated.flatMap((address) =>
     state
       .nonZeroSlots(address)
-      .filter(({ slot }) => !changedSlots.some((one) => equalBytes(one.address, address) && equalBytes(one.slot, slot)))
+      .filter(
+        ({ slot }) =>
+          !changedSlots.some((one) => equalBytes(one.address, address) && equalBytes(one.slot, slot)),
+      )
       .map(({ slot, value }) => ({ address, slot, before: value, after: value })),
   )
 

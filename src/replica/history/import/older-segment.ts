@@ -85,7 +85,9 @@ export class OlderSegment {
       const account = keccak256(address)
       const flags = Uint8Array.of(Cleared.incomplete | (isRecreated ? Cleared.recreated : 0))
       const rewritten = changes.flatMap((one) =>
-        one.slot && equalBytes(one.address, address) && equalBytes(one.before, one.after) ? [keccak256(one.slot)] : [],
+        one.slot && equalBytes(one.address, address) && equalBytes(one.before, one.after)
+          ? [keccak256(one.slot)]
+          : [],
       )
       const value = concatBytes(flags, ...rewritten.sort(compareBytes))
       timelines.push(changeAt(keyOfKind(account, Kind.cleared), { block, value }))
