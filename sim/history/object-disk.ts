@@ -51,8 +51,20 @@ export class ObjectDisk implements ObjectFiles {
       mayKill()
     }
 
+    return this.#objectStore(change, () => clock.wallMs())
+  }
+
+  /** Opens the directory from outside the simulation, where no time passes. */
+  openOffline(): ObjectStore {
+    return this.#objectStore(
+      async (apply) => apply(),
+      () => 0,
+    )
+  }
+
+  #objectStore(change: (apply: () => void) => Promise<void>, wallMs: () => number): ObjectStore {
     return {
-      address: incarnation.name,
+      address: 'history',
       list: async (folder) =>
         this.list(folder).map(([file, { content, writtenAtMs }]) => ({
           file,
@@ -62,7 +74,7 @@ export class ObjectDisk implements ObjectFiles {
       get: async (name) => this.readAll(name)?.slice(),
       put: (name, content) =>
         change(() => {
-          this.objects.set(name, { content: content.slice(), writtenAtMs: clock.wallMs() })
+          this.objects.set(name, { content: content.slice(), writtenAtMs: wallMs() })
           this.#removed.clear()
         }),
       remove: (name) =>

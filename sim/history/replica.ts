@@ -1,6 +1,10 @@
 /** A simulated replica with the production applier and keeper, whose peers call it directly. */
 import { hash } from 'node:crypto'
 import { checksum } from '#base/io/node/checksum/crc32c.ts'
+import { silent } from '#base/io/logger.ts'
+import type { Row } from '#base/io/storage/key-value.ts'
+import type { ObjectStore } from '#base/io/storage/object-store.ts'
+import { fromHex } from '#base/lib/bytes.ts'
 import { aborted } from '#base/lib/abort.ts'
 import { Fault } from '#base/lib/fault.ts'
 import type { Horizon } from '#base/lib/options.ts'
@@ -11,6 +15,8 @@ import {
   type StateRequester,
 } from '#cluster/link/codec/state-sync.ts'
 import { Repository } from '#cluster/snapshot/repository/repository.ts'
+import { putSealedSegment, rowsOfSegment } from '#cluster/snapshot/repository/history.ts'
+import { EMPTY_CODE_HASH } from '#ethereum/chain/state-view.ts'
 import { Catalog } from '#replica/history/catalog.ts'
 import { Keeper } from '#replica/history/keeper.ts'
 import { writePublication } from '#replica/history/local-history.ts'
@@ -27,6 +33,10 @@ import type { Incarnation } from '#sim/world/incarnation.ts'
 import { noopMeter } from '#sim/world/meter.ts'
 import { SimProcess } from '#sim/world/process.ts'
 import type { World } from '#sim/world/world.ts'
+import { HASH_BYTES } from '#store/base-state/entries.ts'
+import type { SealedSegment } from '#store/chunks/manifest.ts'
+import { encodeAccount } from '#store/rows/rows.ts'
+import { decodeTimeline, encodeTimeline, Kind } from '#store/sealed/timeline.ts'
 import { openStore } from '#store/open-store.ts'
 import { createSharedStatus, SHARED_STATUS_BYTES, type SharedStatus } from '#store/progress/shared-status.ts'
 import { createChainOpener, type OpenChain } from '#store/sealed/sealed-history.ts'
@@ -38,6 +48,7 @@ import { ObjectDisk } from './object-disk.ts'
 export const SEGMENT_BLOCKS = 8
 const CHUNK_BYTES_MAX = 4_000
 const POLL_MS = 50
+const WRONG_ACCOUNT = encodeAccount(new Uint8Array(8).fill(1), new Uint8Array(32), fromHex(EMPTY_CODE_HASH))
 
 interface Deps {
   readonly world: World
@@ -70,6 +81,29 @@ export class HistoryReplica {
   /** Opens the store as a new RPC thread would. */
   reader(): Store {
     return openStore(this.disk.kv, { compress: noCompression, openChain: this.#chainOpener() })
+  }
+
+  /** Replaces the oldest segment of a stopped replica with one in which every account's first previous value is wrong. */
+  async falsify(): Promise<void> {
+    const objects = this.files.openOffline()
+    const catalog = new Catalog(repositoryOf(objects), { nowMs: () => 0 })
+    await catalog.load(silent)
+    const oldest = catalog.all().sort((a, b) => a.first - b.first)[0] as SealedSegment
+
+    const rows: Row[] = []
+    for await (const batch of rowsOfSegment(oldest, catalog.repository))
+      for (const row of batch) {
+        const timeline = decodeTimeline(row)
+        const versions = timeline.versions.with(0, {
+          block: timeline.versions[0]?.block as number,
+          value: WRONG_ACCOUNT,
+        })
+        encodeTimeline(row.key[HASH_BYTES] === Kind.account ? { ...timeline, versions } : timeline, rows)
+      }
+
+    const slices = { isOver: () => false, pause: async () => {} }
+    await catalog.put(await putSealedSegment(oldest, [rows], { ...catalog, slices }), 'served')
+    await catalog.remove(oldest)
   }
 
   #chainOpener(): OpenChain {
@@ -119,19 +153,15 @@ export class HistoryReplica {
         ...this.files.open(incarnation, this.faults),
         reportDamage: (chunk: string) => void this.damaged.add(chunk),
       }
-      const sha256 = async (bytes: Uint8Array): Promise<string> => hash('sha256', bytes)
       const addresses = () =>
         this.#deps.replicas.filter((other) => other !== this).map(({ process }) => process.name)
       const dial = async (address: string) => this.#dial(address, incarnation)
 
       const keeper = new Keeper(
-        { window, segmentBlocks: SEGMENT_BLOCKS, loadPercent: 100 },
+        { window, isDefaultWindow: false, segmentBlocks: SEGMENT_BLOCKS, loadPercent: 100 },
         {
           store: openStore(kv, { compress: noCompression }),
-          catalog: new Catalog(
-            new Repository([objects], { sha256, checksum, chunkBytesMax: CHUNK_BYTES_MAX }),
-            clock,
-          ),
+          catalog: new Catalog(repositoryOf(objects), clock),
           sources: new Sources(
             { isAlone: false },
             { addresses, dial, clock, random, log, signal, snapshots: undefined },
@@ -174,4 +204,9 @@ export class HistoryReplica {
       return peer.#respond(request)
     })
   }
+}
+
+function repositoryOf(objects: ObjectStore): Repository {
+  const sha256 = async (bytes: Uint8Array): Promise<string> => hash('sha256', bytes)
+  return new Repository([objects], { sha256, checksum, chunkBytesMax: CHUNK_BYTES_MAX })
 }

@@ -4,7 +4,7 @@
  * lost files.
  *
  * No replica may ever yield a wrong state or wrong changes. Once the faults end, each must serve its whole window, from
- * merged segments, and keep no other file.
+ * merged segments, and keep no other file. Finally, one must find and replace a segment with wrong values.
  */
 import * as fc from 'fast-check'
 import { assert } from '#base/lib/assert.ts'
@@ -105,9 +105,49 @@ class HistoryWorld {
 
     for (const report of this.#flipped) report()
     await runUntil(faultsMs + RECOVERY_MS)
+    this.#checkAllRecovered()
+
+    await this.#falsify(runUntil)
+    this.#checkAllRecovered()
+    return this.#counts
+  }
+
+  /**
+   * Gives a replica a wrong segment with valid checksums. In turn for consecutive seeds, it finds that by comparing with a
+   * peer, or by its weekly check while it is alone.
+   */
+  async #falsify(runUntil: (untilMs: number) => Promise<void>): Promise<void> {
+    const { scheduler, seed } = this.#world
+    const wait = () => runUntil(scheduler.nowMs() + RECOVERY_MS)
+    const [first, victim, other] = this.#replicas as [HistoryReplica, HistoryReplica, HistoryReplica]
+
+    // Only a peer with the same window has the same segments.
+    victim.window = ALL
+    victim.process.killAndRestart('gets another window')
+    await wait()
+    const isAlone = seed % 2 === 0
+    for (const { process } of isAlone ? this.#replicas : [victim, other]) process.kill('is stopped')
+    await victim.falsify()
+
+    victim.process.setClock(1, 8 * 86_400_000)
+    victim.process.start()
+    await wait()
+    if (isAlone)
+      this.#check(victim, 'P1', (view) => {
+        assert(view.historyFrom >= view.prunedTo, 'history that has failed its check is not served')
+        assert(
+          victim.sharedStatus?.conditions().includes('history/damaged') === true,
+          'wrong history is reported',
+        )
+      })
+
+    for (const { process } of [first, other]) process.start()
+    await wait()
+  }
+
+  #checkAllRecovered(): void {
     for (const replica of this.#replicas)
       this.#check(replica, 'live', (view) => this.#checkRecovered(replica, view))
-    return this.#counts
   }
 
   #count(what: string): void {

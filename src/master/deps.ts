@@ -23,6 +23,8 @@ export interface FollowerOptions extends MasterOptions {
   readonly cluster: string | undefined
   /** The number of the generation, if this master creates the feed. Defaults to 1. */
   readonly generation?: number
+  /** The schema of the records if this master creates the feed. Defaults to the newest. */
+  readonly schema?: number
   /** The format of `trace_*` if this master creates the feed. Defaults to that of its node. */
   readonly traceFormat?: TraceFormat | undefined
   /** The longest interval between heartbeats, the feed records in which a master reports that it is alive. */

@@ -5,6 +5,7 @@
  *   --only PART,…  some of: archive, mainnet, age
  *   --rounds N     the measured rounds of each part (default: 5)
  */
+import '#test/support/wasm.ts'
 import { integerFlag } from '#tools/lib/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
 import { measureAge } from './history/age.ts'
@@ -25,6 +26,7 @@ export const bench: Bench = {
     for (const [name, measure] of Object.entries(PARTS)) {
       if (flags['only']?.split(',').includes(name) === false) continue
       const part = await measure({ quick, rounds, log })
+      for (const row of part.rows) log(JSON.stringify(row))
       rows.push(...part.rows)
       for (const [figure, value] of Object.entries(part.headline))
         headline[figure] = Number(value.toPrecision(3))

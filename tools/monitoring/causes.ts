@@ -128,6 +128,7 @@ export const CONDITION_ALERTS = {
   'history/single-copy': { alert: 'DroverSyncStalled' },
   'history/damaged': { alert: 'DroverSyncStalled' },
   'history/import-stopped': { alert: 'DroverSyncStalled' },
+  'history/gap': 'none',
   'feed/old-schema': 'none',
   'snapshot/unreadable': { alert: 'DroverSyncStalled' },
   'replica/no-join-point': { alert: 'DroverSyncStalled' },

@@ -87,7 +87,7 @@ export const CONDITIONS = {
     message: 'state history is missing here: only one other replica or snapshot has it',
     resolved: 'no state history that is missing here depends on a single copy',
     remedy:
-      'replace no replica until this one has copied it, which needs drover feed upgrade after an upgrade from 0.4.0',
+      "replace no replica until this one has copied it; after an upgrade from 0.4.0, run drover feed upgrade; if copying fails, see the replica's log",
     ready: 'ready',
     level: 'warn',
   },
@@ -99,11 +99,19 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'warn',
   },
+  'history/gap': {
+    message: 'older state history lies below a gap, and is not served',
+    resolved: 'the state history has no gap',
+    remedy:
+      'give a master an archive node and run drover state import history, or wait until the window has passed it',
+    ready: 'ready',
+    level: 'warn',
+  },
   'history/import-stopped': {
     message: 'the import of old state history has stopped: what has been verified is kept',
     resolved: 'the import of old state history is no longer stopped',
     remedy:
-      "see the replica's log for the reason; free disk space, add a master with another archive node, or lower --state-history",
+      "see the replica's log for the reason; free disk space or add a master with another archive node, and run drover state import history",
     ready: 'ready',
     level: 'warn',
   },

@@ -94,6 +94,7 @@ const IMPACT_OF = {
   'replica/history-fits-disk': 'none',
   'state-sync/no-source': 'none',
   'backfill/pruned': 'none',
+  'history/gap': 'none',
   'feed/old-schema': 'none',
   'gateway/head-behind': 'none',
   'gateway/differs-from-node': 'none',

@@ -46,11 +46,16 @@ export function mayHaveMore(
   if (link.group === lacking.group || feedOf(link.member) !== feedOf(lacking.member)) return false
   if (!covers(own.holds, part)) return true
 
+  // A replica may lack old state that its status claims: its trie's history is shorter, a chunk is damaged, or it has
+  // just withdrawn a segment.
+  const isClaimedByBoth = (number: number): boolean =>
+    other.isWhole && Math.max(own.historyFrom, other.historyFrom) <= number
+
   // A method with `revertsReorgs` may read a branch that a reorg has removed, which any replica may have. If
   // the call has failed for old state, however, it needs a longer state history, and for an old block the
   // usual rules below apply.
   if (hasTrait(method, 'revertsReorgs') && reason !== 'old_block') {
-    if (reason === 'old_state') return other.historyFrom < own.historyFrom
+    if (reason === 'old_state') return other.historyFrom < own.historyFrom || isClaimedByBoth(own.historyFrom)
     return true
   }
 
@@ -60,10 +65,7 @@ export function mayHaveMore(
 
   // Ignore the block of a fee history, because that is the newest block that it reads, and not the oldest.
   const block = method === 'eth_feeHistory' ? undefined : need.blocks[0]?.number
-  // A replica may lack old state that its status claims: its trie's history is shorter, a chunk is damaged, or it has
-  // just withdrawn a segment.
-  const isClaimed = reason === 'old_state' && block !== undefined && own.historyFrom <= block
-  if (isClaimed && other.isWhole && other.historyFrom <= block) return true
+  if (reason === 'old_state' && block !== undefined && isClaimedByBoth(block)) return true
 
   // For the lookup of a transaction, ignore a difference of a few blocks. A replica whose last status is a
   // block old seems to have one block more, so each poll for a receipt could otherwise visit every such

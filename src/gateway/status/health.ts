@@ -223,10 +223,10 @@ export class Health {
    */
   #whyReplicaLags(): string | undefined {
     const complete = this.#responsive('replica').filter((link) => {
-      const { phase, conditions = [] } = link.lastStatus()?.status ?? {}
-      // Do not wait for history before the feed is upgraded, because none is copied until then.
-      const isCopying = conditions.includes('history/single-copy') && !conditions.includes('feed/old-schema')
-      return phase === 'ready' && hasFullState(link) && !isCopying
+      const status = link.lastStatus()?.status
+      const isCopying =
+        status?.kind === 'status' && status.syncProgress?.some(({ what }) => what === 'history')
+      return status?.phase === 'ready' && hasFullState(link) && !isCopying
     })
     if (complete.length === 0 || complete.some(({ isLocal }) => isLocal)) return undefined
     return 'the replica in this process is not ready with the full state and its history, but another is'

@@ -22,6 +22,7 @@ const CLUSTER_ID_BYTES = 8
 interface JoinOptions {
   readonly cluster: string | undefined
   readonly generation?: number
+  readonly schema?: number
 }
 
 interface JoinDeps {
@@ -106,7 +107,8 @@ async function writeGeneration(
   await link.readToEnd()
   if (readBack.generation() !== undefined) return
 
-  await link.append([encodeRecord(readBack.envelope(feed, cluster))])
+  const record = readBack.envelope(feed, cluster)
+  await link.append([encodeRecord({ ...record, schema: lost?.schema ?? options.schema ?? record.schema })])
   await link.readToEnd()
 }
 

@@ -134,6 +134,8 @@ class Backfill {
 
   /** The lowest block number to fetch. It is raised when a block cannot be proven, so that backfill ends there. */
   #oldestMin = 0
+  /** The oldest block of the state history, if no source had it. It is needed after all once that history grows. */
+  #skipped: number | undefined
   /** The number of consecutive attempts in which no source has provided a block. */
   #failures = 0
   /**
@@ -158,7 +160,7 @@ class Backfill {
     Math.max(
       this.#oldestMin,
       Math.min(
-        this.#deps.sharedStatus.historyBlocksFrom(),
+        this.#historyBlocksFrom(),
         Math.max(
           oldestWanted(this.#window(), storeView, this.#deps.store),
           this.#fillsOnlyGaps ? (storeView.retainedTo() ?? storeView.chainFrom) : 0,
@@ -183,6 +185,11 @@ class Backfill {
       gauge: deps.condition,
       changed: deps.sharedStatus.setBackfillConditions,
     })
+  }
+
+  #historyBlocksFrom(): number {
+    const number = this.#deps.sharedStatus.historyBlocksFrom()
+    return number === this.#skipped ? number + 1 : number
   }
 
   async run(): Promise<void> {
@@ -246,7 +253,7 @@ class Backfill {
     // Do without the oldest block of the state history, which is the feed's start block, if no node supplies it.
     const isOptional = this.#fillsOnlyGaps && missing.left === 1 && missing.gap === 1
     if (!isOptional) return this.#fail(next, combineFailures(failures))
-    this.#oldestMin = missing.oldest
+    this.#skipped = next.number
     return 0
   }
 

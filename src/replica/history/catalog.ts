@@ -21,12 +21,17 @@ const GRACE_MS = 10_000
  */
 export type Stage = 'served' | 'imported' | 'suspect'
 
-/** The facts that the directory records by the existence of a file. */
-export type Flag = 'import' | 'checked' | `disputed-${number}`
+/**
+ * The facts that the directory records by the existence of a file. `import` is the operator's permission to import, and
+ * `import-if-unopposed` that of a new store (import/importer.ts).
+ */
+export type Flag = 'import' | 'import-if-unopposed' | 'checked' | 'doubt' | `disputed-${number}`
 
 export class Catalog {
   /** The directory's chunks. */
   readonly repository: Repository
+  /** True from a failed check of the state root until no segment is suspect (auditor.ts). */
+  isInDoubt = false
   readonly #clock: Pick<Clock, 'nowMs'>
 
   readonly #records = new Map<string, { readonly segment: SealedSegment; readonly stage: Stage }>()
@@ -42,6 +47,8 @@ export class Catalog {
   /** Reads the records. It deletes damaged ones, whose segments are then copied again like any that are missing. */
   async load(log: Logger): Promise<void> {
     const objects = this.repository.first
+    this.isInDoubt = (await this.flagSetAtMs('doubt')) !== undefined
+
     for (const { file } of await objects.list('segments')) {
       const text = decodeChecked(await objects.get(`segments/${file}`), FORMAT)
       const record = text === undefined ? undefined : JSON.parse(text)
@@ -95,6 +102,11 @@ export class Catalog {
   async setFlag(flag: Flag, state: 'set' | 'cleared' = 'set'): Promise<void> {
     const objects = this.repository.first
     await (state === 'set' ? objects.put(`flags/${flag}`, Uint8Array.of(1)) : objects.remove(`flags/${flag}`))
+  }
+
+  async setDoubt(state: 'set' | 'cleared'): Promise<void> {
+    this.isInDoubt = state === 'set'
+    await this.setFlag('doubt', state)
   }
 
   /** Lists a segment's files, or only its index if that cannot be read. */

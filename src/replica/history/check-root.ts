@@ -1,5 +1,6 @@
 /** Checks sealed history against the chain, by hashing the whole state at an old block. */
 import type { Clock } from '#base/io/clock.ts'
+import { TimeSlices } from '#base/io/time-slices.ts'
 import { equalBytes } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
 import { FIRST_KEY, isEnd } from '#store/base-state/entries.ts'
@@ -62,12 +63,14 @@ export async function withOldState<T>(
 export async function hasRightRoot(
   state: OldState,
   deps: OldStateDeps,
-  { loadPercent, onStep, signal }: { loadPercent: number; onStep?: () => void; signal: AbortSignal },
+  { loadPercent = 100, onStep, signal }: { loadPercent?: number; onStep?: () => void; signal: AbortSignal },
 ): Promise<boolean> {
   const { number } = state
   const root = withView(deps.store, (view) => view.header(number)?.stateRoot) ?? notReady(number)
   const pause = createThrottle(loadPercent, deps.clock, signal)
+  const slices = new TimeSlices(deps.clock, signal)
   const builder = new StateRootBuilder()
+  using _pin = deps.local.pin(number)
 
   for (let from = FIRST_KEY; !isEnd(from);) {
     const range = await withOldState(state, deps, (view, history) => {
@@ -80,6 +83,7 @@ export async function hasRightRoot(
     from = range.to
     onStep?.()
     await pause()
+    if (slices.isOver()) await slices.pause()
   }
   return equalBytes(builder.root(), root)
 }

@@ -12,7 +12,8 @@ import type { Horizon } from '#base/lib/options.ts'
 import { Semaphore } from '#base/lib/semaphore.ts'
 import { putSealedSegment } from '#cluster/snapshot/repository/history.ts'
 import { LOW_DISK_BYTES_MIN } from '#replica/sync/follow/history-limit.ts'
-import { isOutsideLength, sealedRowsTo, sizeLimitOf } from '#replica/sync/follow/state-history.ts'
+import { sealedRowsTo } from '#replica/sync/follow/state-history.ts'
+import { isOutsideLength, sizeLimitOf } from '#store/sealed/window.ts'
 import { bytesOf, type SealedSegment } from '#store/chunks/manifest.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { readSegment } from '#store/sealed/read-segment.ts'
@@ -53,6 +54,9 @@ export interface LocalHistoryDeps {
 }
 
 export class LocalHistory {
+  /** True while a low disk makes the history shorter than its window. */
+  isLimitedByDisk = false
+
   readonly #settings: HistorySettings
   readonly #deps: LocalHistoryDeps
   /** Held while a segment is sealed, and while garbage is collected. */
@@ -60,6 +64,8 @@ export class LocalHistory {
 
   /** The blocks at which peers need a segment to end, because their own history begins there. */
   readonly #cuts = new Set<number>()
+  /** The blocks whose state is being checked. Their segments are not pruned, unless the disk is low. */
+  readonly #pins = new Set<{ readonly number: number }>()
   /** A served segment that differs from a peer's, and is withheld until a root check has decided. */
   #withheld: SealedSegment | undefined
   /** What the next publication must carry beside its chain. */
@@ -115,6 +121,16 @@ export class LocalHistory {
   /** Seals up to a block as soon as it is settled, even if no range ends there. */
   cutAt(number: number): void {
     if (this.#cuts.size < this.#settings.segmentBlocks) this.#cuts.add(number)
+  }
+
+  pin(number: number): Disposable {
+    const pin = { number }
+    this.#pins.add(pin)
+    return { [Symbol.dispose]: () => void this.#pins.delete(pin) }
+  }
+
+  #isPinned({ last }: SealedSegment): boolean {
+    return this.#pins.values().some(({ number }) => number < last.number) && this.#deps.spareBytes() >= 0
   }
 
   withhold(segment: SealedSegment | undefined): void {
@@ -239,7 +255,7 @@ export class LocalHistory {
     // A segment that the store cannot serve yet, because it ends above the head, replaces none.
     const served = this.offered().filter(({ last }) => last.number <= head.number)
     for (const segment of catalog.all()) {
-      const isOld = isOutsideLength(segment, window, head)
+      const isOld = isOutsideLength(segment, window, head) && !this.#isPinned(segment)
       const isWider = (other: SealedSegment): boolean => covers(other, segment) && !covers(segment, other)
       const isCovered = served.some(
         catalog.stageOf(segment) === 'served' ? isWider : (one) => covers(one, segment),
@@ -263,13 +279,15 @@ export class LocalHistory {
       store,
       (view) => view.nextMaintenanceTask() === 'prune' || sealedRowsTo(view) > view.prunedTo,
     )
-    if (isPruning || oldest.last.number > facts.ownFrom) return
+    if (isPruning || oldest.last.number > facts.ownFrom || this.#isPinned(oldest)) return
 
     const bytes = this.#bytes()
     this.#lowDiskBytes =
       spareBytes() < 0 ? (this.#lowDiskBytes ?? Math.max(bytes, LOW_DISK_BYTES_MIN)) : undefined
+    this.isLimitedByDisk &&= this.#lowDiskBytes !== undefined
     if (bytes <= limit && bytes - oldest.bytes < (this.#lowDiskBytes ?? limit)) return
 
+    this.isLimitedByDisk = bytes <= limit
     await catalog.remove(oldest)
     this.#pending = { ...this.#pending, prunesTo: oldest.last.number }
     await this.publish()

@@ -4,7 +4,7 @@
  * with the same window merge the same ranges, and so end up with the same chunks.
  */
 import type { Horizon } from '#base/lib/options.ts'
-import { sizeLimitOf } from '#replica/sync/follow/state-history.ts'
+import { sizeLimitOf } from '#store/sealed/window.ts'
 import { bytesOf, type SealedSegment } from '#store/chunks/manifest.ts'
 import { type Chain, topOf } from '#store/sealed/segment.ts'
 

@@ -23,6 +23,8 @@ export interface Listing {
   readonly feed: string
   /** True if the peer can seal the history that it has only in its store. */
   readonly canSeal: boolean
+  /** True if its window is long enough for an import, but the operator has not allowed one. */
+  readonly isUnconfirmed: boolean
   readonly segments: readonly SealedSegment[]
 }
 
@@ -80,8 +82,10 @@ export class Sources {
       peers.map(({ address }) => [address, this.#locations.get(address) ?? this.#openPeer(address)]),
     )
 
+    // A peer may be known by two addresses, but has one rank. Only rank 0 is shared.
     const offers: Offer[] = []
-    for (const { address, status } of peers) {
+    const distinct = new Map(peers.map((peer) => [peer.status?.rank || peer.address, peer]))
+    for (const { address, status } of distinct.values()) {
       const listing = status && decodeListing(status.listing)
       if (status === undefined || listing?.feed !== feed || status.from > status.to) continue
       const locations = [this.#locations.get(address) as ObjectStore]
@@ -122,6 +126,7 @@ export class Sources {
         name: `the snapshot of block ${block.number}`,
         from: bottomOf(chainBelow(segments, block.number)),
         canSeal: false,
+        isUnconfirmed: false,
         segments,
         locations: snapshots.locations,
       }
@@ -151,6 +156,7 @@ const range = v.tuple([integer(), integer()])
 const LISTING = v.object({
   feed: v.string(),
   canSeal: v.boolean(),
+  isUnconfirmed: v.boolean(),
   segments: boundedArray(
     v.object({
       first: integer(1),

@@ -44,6 +44,7 @@ export const REPLICA_CONDITIONS = [
   'backfill/pruned',
   'history/single-copy',
   'history/damaged',
+  'history/gap',
   'history/import-stopped',
   'feed/old-schema',
 ] as const satisfies readonly ConditionCode[]

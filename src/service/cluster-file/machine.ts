@@ -185,14 +185,21 @@ function operatorOptions(command: string, file: ClusterFile, host: Host | undefi
  * machine on which the command runs, and then one whose port other machines can reach.
  */
 function endpointsFor(command: string, file: ClusterFile, from: Host | undefined): FileOptions {
-  const bestUrlOf = (role: Role): string | undefined => {
-    const candidates = file.hosts
+  const candidatesOf = (role: Role) =>
+    file.hosts
       .filter(({ roles }) => roles.includes(role))
       .map((host) => ({ isOwn: host.name === from?.name, ...urlOf(file, { host, role, from }) }))
+  const bestUrlOf = (role: Role): string | undefined => {
+    const candidates = candidatesOf(role)
     const best =
       candidates.find((one) => one.isOwn) ?? candidates.find((one) => one.isReachable) ?? candidates[0]
     return best?.url
   }
+
+  // `drover feed upgrade` must see the release of every gateway.
+  const reachable = candidatesOf('gateway').filter(({ isOwn, isReachable }) => isOwn || isReachable)
+  if (command === 'feed upgrade' && reachable.length > 0)
+    return derived(file, { gateway: reachable.map(({ url }) => url).join() })
 
   const master = command === 'maintain' ? bestUrlOf('master') : undefined
   return derived(file, { gateway: bestUrlOf('gateway'), master })

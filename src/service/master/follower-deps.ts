@@ -38,7 +38,7 @@ import { startThread } from '#service/runtime/threads/worker.ts'
 import type { createMasterMember } from '#service/gossip/master.ts'
 import { restoreMaster } from '#service/snapshot/master.ts'
 import type { NodeConnections } from './node-connections.ts'
-import { previousTraceFormat } from './previous-generation.ts'
+import { previousSettings } from './previous-generation.ts'
 
 type Values = Invocation<typeof masterCommandOptions>['values'] & { readonly id: string }
 
@@ -49,7 +49,7 @@ export function followerOptions(values: MasterOptions & FeedSettings): FollowerO
     datadirKey: directoryKey(values.dataPath),
     cluster: resolveCluster(values),
     generation: resolveGeneration(values),
-    traceFormat: previousTraceFormat(values.dataPath, resolveGeneration(values)),
+    ...previousSettings(values.dataPath, resolveGeneration(values)),
     // Go on forwarding calls for a while if the master can no longer publish.
     outlivesPipeline: true,
     heartbeatMs: HEARTBEAT_MS,

@@ -39,7 +39,7 @@ import { withView, type Store } from '#store/store.ts'
 import { importPaths, openSyncedStateReader, syncedStatePath } from './synced-state.ts'
 import { dataFile } from '#store/lmdb/data-file.ts'
 import { repairReason } from '#store/lmdb/set-aside.ts'
-import { setImportAllowed } from '#service/snapshot/sealed-history.ts'
+import { allowImport } from '#service/snapshot/sealed-history.ts'
 import { replaceFile } from '#base/io/node/disk/small-file.ts'
 import { syncDirectory } from '#base/io/node/disk/make-directory.ts'
 
@@ -75,7 +75,7 @@ export async function allowHistoryImport(values: Values): Promise<void> {
   await using scope = openScope('state import')
 
   openReplicaStore(values, scope)
-  await setImportAllowed(values, true)
+  await allowImport(values)
   printLine(
     'this replica may now import the state history that its window lacks: drover status shows the progress',
   )

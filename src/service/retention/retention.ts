@@ -20,11 +20,12 @@ import { type BackfillOptions, defaultBlockWindow } from '#replica/backfill/opti
 import { type ReplicaOptions, replicaOptions } from '#replica/rpc/options.ts'
 import { blocksToPrune } from '#replica/sync/follow/block-history.ts'
 import type { Shortage } from '#replica/sync/follow/disk-share.ts'
-import { oldestRetained, sizeLimitOf } from '#replica/sync/follow/state-history.ts'
+import { oldestRetained } from '#replica/sync/follow/state-history.ts'
+import { sizeLimitOf } from '#store/sealed/window.ts'
 import { bytesOf } from '#store/chunks/manifest.ts'
 import { formatValue } from '#service/options/format.ts'
 import { isGiven, type Origin } from '#service/options/parse.ts'
-import { setImportAllowed } from '#service/snapshot/sealed-history.ts'
+import { allowImport, forbidImport, proposeImport } from '#service/snapshot/sealed-history.ts'
 import { type Store, withView } from '#store/store.ts'
 
 const RETENTION_FILE = 'retention'
@@ -115,12 +116,17 @@ export async function settleRetention(
       log.info('this store keeps all of its history: set the option to limit its size', { option })
   }
 
-  // A window that the operator has just chosen may start an import. One that an older store already had may not.
-  const isChosen =
-    given.stateHistory !== undefined &&
-    (recorded ? !isDeepStrictEqual(recorded.stateHistory, given.stateHistory) : isNew)
-  if (isChosen && !directory.isLocalStore && kindOf(directory) === 'all')
-    await setImportAllowed(directory, !isDeepStrictEqual(given.stateHistory, DEFAULT_STATE_WINDOW))
+  // A window that the operator has just chosen or widened may start an import. One that an older store had may not.
+  const window = given.stateHistory
+  if (window !== undefined && !directory.isLocalStore && kindOf(directory) === 'all') {
+    if (isDefaultStateWindow(window)) {
+      if (recorded && !isDefaultStateWindow(recorded.stateHistory)) await forbidImport(directory)
+    } else if (recorded && mayPruneMore(window, recorded.stateHistory)) {
+      await allowImport(directory)
+    } else if (isNew && !recorded) {
+      await proposeImport(directory)
+    }
+  }
 
   if (!isDeepStrictEqual(retention, recorded)) await writeRetention(directory, retention)
   return retention
@@ -200,7 +206,10 @@ function wouldShorten(store: Store, history: History, window: Horizon): boolean 
   if (store.identity() === undefined) return false
 
   return withView(store, (stored) => {
-    const view = { ...stored, historyFrom: Math.min(stored.historyFrom, stored.sealed?.from ?? Infinity) }
+    // Leave the oldest sealed segment out, because it is kept until all of it has left the window.
+    const [oldestSegment, ...segments] = stored.sealedChain()
+    const sealedFrom = Math.max(stored.sealed?.from ?? Infinity, oldestSegment?.last.number ?? Infinity)
+    const view = { ...stored, historyFrom: Math.min(stored.historyFrom, sealedFrom) }
     const head = view.heads.head.number
     // A store that is starting over has no blocks to measure.
     if (view.chainFrom > head) return false
@@ -210,11 +219,15 @@ function wouldShorten(store: Store, history: History, window: Horizon): boolean 
     const kept = isState
       ? oldestRetained(window, view, store.historyBytes)
       : (blocksToPrune(window, view, store) ?? oldest)
-    const bytes = isState ? store.historyBytes() + bytesOf(view.sealedChain()) : store.blockBytes()
+    const bytes = isState ? store.historyBytes() + bytesOf(segments) : store.blockBytes()
     const bytesMax = sizeLimitOf(window) ?? Number.POSITIVE_INFINITY
 
     return kept - oldest > PRUNING_LAG_SHARE * (head - oldest) || bytes > (1 + PRUNING_LAG_SHARE) * bytesMax
   })
+}
+
+export function isDefaultStateWindow(window: Horizon): boolean {
+  return isDeepStrictEqual(window, DEFAULT_STATE_WINDOW)
 }
 
 /** Checks whether `to` has a bound that `from` lacks, or a tighter one. */

@@ -38,7 +38,6 @@ import { openStore } from '#store/open-store.ts'
 import { withView, type Store } from '#store/store.ts'
 import { keepOption, scheduleOptions } from '#service/options/roles/snapshot.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
-import { isOutsideLength, sizeLimitOf } from '#replica/sync/follow/state-history.ts'
 import { readRetention } from '#service/retention/retention.ts'
 import { bottomOf, chainBelow } from '#store/sealed/segment.ts'
 import { openSealedChunks } from './sealed-history.ts'
@@ -174,7 +173,9 @@ async function create(values: Values & Origins<'trim'>, task: SnapshotTask): Pro
     sealed: {
       store: openStore(kv, { compress: task.compress, copy, chunks }),
       repository: openSealedChunks(values),
-      isWanted: wantedBy(values.dataPath, store, task.log),
+      window: readRetention({ dataPath: values.dataPath, serve: 'all' }, task.log)?.stateHistory ?? {
+        kind: 'all',
+      },
     },
     holdHistory: holdReplica(values.dataPath, scope),
     feed,
@@ -212,18 +213,6 @@ function printCreated(snapshot: Manifest, { existedBefore, elapsedMs }: RunSumma
     printLine(
       `it includes the state history from block ${bottomOf(chainBelow(stateHistory, snapshot.block.number))}`,
     )
-}
-
-/** Returns a test of whether a segment is within the state history window of the replica in a directory. */
-function wantedBy(dataPath: string, store: Store, log: SnapshotTask['log']) {
-  const window = readRetention({ dataPath, serve: 'all' }, log)?.stateHistory ?? { kind: 'all' }
-  return (segment: SealedSegment, newerBytes: number): boolean => {
-    const head = withView(store, (view) => view.header(view.heads.head.number) as Header)
-    return (
-      !isOutsideLength(segment, window, head) &&
-      newerBytes + segment.bytes <= (sizeLimitOf(window) ?? Infinity)
-    )
-  }
 }
 
 /**

@@ -10,6 +10,7 @@ import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
 import { fromUtf8, type Hex, toHex, utf8 } from '#base/lib/bytes.ts'
 import { Fault } from '#base/lib/fault.ts'
+import type { Horizon } from '#base/lib/options.ts'
 import type { Blob, Chunk } from './chunk.ts'
 
 /** Format version of manifests and chunks. It is independent of the store's schema. */
@@ -38,9 +39,9 @@ export interface SealedSegment extends Segment {
   readonly times: readonly [first: number, last: number]
   /** The number of cleared storages and replaced codes that it does not have in full. */
   readonly unknown: number
-  /** The ranges of its blocks that lie in a healed gap of the feed, whose state is not that of any block. */
+  /** The ranges of blocks from `first - 1` on that lie in a healed gap of the feed, and so have no exact state. */
   readonly gaps: readonly (readonly [first: number, last: number])[]
-  /** The newest generation of the feed from which it has a block. */
+  /** The generation of the feed from which it has its blocks, or 0 if they were imported. */
   readonly generation: number
 }
 
@@ -92,6 +93,8 @@ export interface Manifest {
   readonly history?: readonly Segment[] | undefined
   /** The state history, ordered by `first`. It reaches at least the snapshot's block. */
   readonly stateHistory?: readonly SealedSegment[] | undefined
+  /** The windows of the replicas that have lately taken a snapshot. `stateHistory` is kept for the longest. */
+  readonly stateWindows?: readonly { readonly window: Horizon; readonly takenAtMs: number }[] | undefined
   /** Hashes of the chunks that the newest blocks accessed, most used first. */
   readonly hot: readonly string[]
   /** The encoded join point (store/base-state/join-point.ts). */

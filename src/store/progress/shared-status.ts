@@ -70,9 +70,10 @@ const FIELDS = {
   checkedFrom: 42,
   historyConditions: 43,
   historyBlocksFrom: 44,
-  awaitsHistory: 45,
+  copyPermille: 45,
   importPermille: 46,
   importSeconds: 47,
+  copySeconds: 48,
 } as const
 const FIELDS_BYTES = 8 * Object.keys(FIELDS).length
 /** The space for the id of the master that published a bad frame. A longer id is truncated. */
@@ -199,9 +200,9 @@ export interface SharedStatus {
   /** The oldest block that the sealed state history needs in the store, or Infinity if it needs none. */
   historyBlocksFrom(): number
   setHistoryBlocksFrom(number: number | undefined): void
-  /** True while the replica may be copying state history that only one other member or snapshot has. */
-  awaitsHistory(): boolean
-  setAwaitsHistory(awaits: boolean): void
+  /** Defined from the start until the replica lacks no state history that only one other member or snapshot has. */
+  copyProgress(): DownloadProgress | undefined
+  setCopyProgress(progress: DownloadProgress | undefined): void
 
   /** True if the replica lacks the full state, but has a source from which to get it. */
   awaitsState(): boolean
@@ -268,7 +269,7 @@ export interface RejoinProgress {
 export const NO_REJOIN_PROGRESS: RejoinProgress = { feedHead: -1, common: -1 }
 
 /** The downloads whose progress is shared. Each has two fields. */
-type Download = 'history' | 'base' | 'reth' | 'staged' | 'import'
+type Download = 'history' | 'base' | 'reth' | 'staged' | 'import' | 'copy'
 
 /** The completed share of a download in thousandths, and its estimated remaining time. */
 interface DownloadProgress {
@@ -476,8 +477,8 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     setImportProgress: (progress) => setProgress('import', progress),
     historyBlocksFrom: () => pinned('historyBlocksFrom'),
     setHistoryBlocksFrom: (number = -1) => set('historyBlocksFrom', number + 1),
-    awaitsHistory: () => get('awaitsHistory') === 1,
-    setAwaitsHistory: (awaits) => set('awaitsHistory', Number(awaits)),
+    copyProgress: () => getProgress('copy'),
+    setCopyProgress: (progress) => setProgress('copy', progress),
     awaitsState: () => get('awaitsState') === 1,
     setAwaitsState: (awaits) => set('awaitsState', Number(awaits)),
     isSyncedStateOpen: () => get('syncedStateOpen') === 1,

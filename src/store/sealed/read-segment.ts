@@ -21,6 +21,7 @@ export async function readSegment(
   const builder = new SegmentBuilder()
   let parent = withView(store, (view) => {
     addAncestors(builder, view, first)
+    if (view.isInGap(first - 1)) builder.addGapBefore(first - 1)
     return view.hashAt(first - 1)
   })
 

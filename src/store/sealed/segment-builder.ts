@@ -41,6 +41,7 @@ export type SegmentDraft = Pick<SealedSegment, 'first' | 'last' | 'times' | 'unk
 export class SegmentBuilder {
   readonly #timelines: Timeline[] = []
   readonly #blocks: Omit<BlockHistory, 'timelines'>[] = []
+  #gapBefore: number | undefined
 
   add({ timelines, ...block }: BlockHistory): void {
     const { number, hash } = block.header
@@ -56,6 +57,11 @@ export class SegmentBuilder {
     this.#timelines.push(constant(blockKey(number), hash))
   }
 
+  /** Records that the state before the segment's first block lies in a healed gap. */
+  addGapBefore(number: number): void {
+    this.#gapBefore = number
+  }
+
   isFull(): boolean {
     return this.#timelines.length >= TIMELINES_MAX
   }
@@ -67,9 +73,11 @@ export class SegmentBuilder {
     assert(first !== undefined && last !== undefined, 'a segment has a block')
     assert(last.number - first.number + 1 === blocks.length, 'the blocks of a segment are consecutive')
 
-    const gaps = blocks
-      .filter(({ isInGap }) => isInGap)
-      .map(({ header: { number } }) => [number, number] as const)
+    const inGaps = [
+      this.#gapBefore ?? [],
+      ...blocks.filter(({ isInGap }) => isInGap).map(({ header }) => header.number),
+    ].flat()
+    const gaps = inGaps.map((number) => [number, number] as const)
     return {
       first: first.number,
       last: { number: last.number, hash: last.hash },

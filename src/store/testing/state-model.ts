@@ -12,11 +12,12 @@ import type { Frame } from '#ethereum/chain/block/frame.ts'
 import type { Genesis } from '#ethereum/chain/fork/genesis.ts'
 import { EMPTY_CODE_HASH, Lookup } from '#ethereum/chain/state-view.ts'
 import { keccak256 } from '#ethereum/revm/keccak.ts'
-import { bigintFrom, bigintTo, concatBytes, fromHex, toHex } from '#base/lib/bytes.ts'
+import { bigintFrom, bigintTo, compareBytes, concatBytes, fromHex, toHex } from '#base/lib/bytes.ts'
 import { faultCode } from '#base/lib/fault.ts'
 import { copyLog } from '#store/log-index/log-rows.ts'
 import { slotsOf } from '#store/preimages.ts'
-import { accountIn, Tag } from '#store/rows/rows.ts'
+import { StateRootBuilder } from '#store/trie/compute-root.ts'
+import { accountIn, encodeAccount, encodeSlot, Tag } from '#store/rows/rows.ts'
 import type { StoreView } from '#store/store-view.ts'
 import type { Store } from '#store/store.ts'
 import { createChainBuilder, headerOf, makeAddress, withoutPreimages } from './frame-builder.ts'
@@ -161,7 +162,7 @@ export async function runAgainstModel(subject: Subject, commands: readonly Comma
 }
 
 export class Model {
-  readonly builder = createChainBuilder({ number: FIRST_NUMBER })
+  readonly builder = createChainBuilder({ number: FIRST_NUMBER, stateRoot: new StateRootBuilder().root() })
   /** The state after every block that was built, by the block's hash. */
   readonly #states = new Map<string, State>()
   #blocks: Block[] = [{ made: this.builder.genesis, state: { accounts: new Map(), slots: new Map() } }]
@@ -264,6 +265,7 @@ export class Model {
       cleared: [...cleared].map((i) => ADDRESSES[i] as Uint8Array),
       logs: someLogs(logs),
       extra: `${this.#built++}`,
+      stateRoot: rootOf(after),
     })
     const frame = hasPreimages ? plain : withoutPreimages(plain)
     this.#hasHashedFrames ||= frame !== plain
@@ -321,6 +323,37 @@ function applyEdit(state: State, { part, address, account, slot, value }: Edit):
   // Create the account too if it does not exist, because a slot needs one.
   state.slots.set(`${address}/${slot}`, value)
   if (!state.accounts.has(address)) state.accounts.set(address, account ?? { nonce: 1, balance: 0n, code: 0 })
+}
+
+function rootOf({ accounts, slots }: State): Uint8Array {
+  const entry = (address: number, slot: Uint8Array, value: Uint8Array) => ({
+    account: keccak256(ADDRESSES[address] as Uint8Array),
+    slot,
+    value,
+  })
+  const entries = [
+    ...[...accounts].map(([i, { nonce, balance, code }]) =>
+      entry(
+        i,
+        new Uint8Array(0),
+        encodeAccount(bigintTo(BigInt(nonce), 8), bigintTo(balance, 32), codeHash(code)),
+      ),
+    ),
+    ...[...slots].map(([key, value]) =>
+      entry(
+        addressOf(key),
+        keccak256(SLOTS[Number(key.split('/')[1])] as Uint8Array),
+        encodeSlot(bigintTo(value, 32)),
+      ),
+    ),
+  ]
+
+  const builder = new StateRootBuilder()
+  for (const one of entries.sort(
+    (a, b) => compareBytes(a.account, b.account) || compareBytes(a.slot, b.slot),
+  ))
+    builder.add(one)
+  return builder.root()
 }
 
 function addressOf(key: string): number {

@@ -1,9 +1,10 @@
 /**
  * A cluster that has imported the history of an archive geth with the path scheme, beside that geth: the size of the
- * history, and the CPU time of the mix's calls at drawn old blocks.
+ * history, and the CPU time of the mix's calls at drawn old blocks. The replica's segments also have
+ * most of the newest blocks, which geth's size leaves out.
  */
 import { execFileSync } from 'node:child_process'
-import { readdirSync, statSync } from 'node:fs'
+import { copyFileSync, mkdirSync, readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { createClock } from '#base/io/node/clock/clock.ts'
 import { createPrng } from '#base/lib/prng.ts'
@@ -15,13 +16,14 @@ import { bytesOf } from '#store/chunks/manifest.ts'
 import { measureCpu, type Server, sendUntilWarm } from '#test/bench/workload/cpu.ts'
 import { startCpuMeter, untilIdle } from '#test/bench/workload/meter.ts'
 import { bodyOf, drawCalls } from '#test/bench/workload/requests.ts'
-import { toHex } from '#test/e2e/geth/devnet.ts'
+import { Devnet, FEE_RECIPIENT, toHex } from '#test/e2e/geth/devnet.ts'
 import type { GethNode } from '#test/e2e/geth/node.ts'
 import { PATH_ARCHIVE } from '#test/e2e/history/chain.ts'
 import { openHistory, syncFrom } from '#test/e2e/history/cluster.ts'
+import { waitFor } from '#test/support/wait.ts'
 import type { Part } from './sealing.ts'
 
-/** The newest blocks, which neither geth nor a replica has moved into its history. */
+/** The newest blocks, which geth has not moved into its history, and a replica reads from its store. */
 const RECENT_BLOCKS = 128
 const UNITS: Readonly<Record<string, number>> = { B: 1, KiB: 2 ** 10, MiB: 2 ** 20, GiB: 2 ** 30 }
 
@@ -72,11 +74,11 @@ export const measureArchive: Part = async ({ quick, rounds, log }) => {
   const catalog = new Catalog(openSealedChunks({ dataPath: replica.dir }), createClock())
   await cluster.stop()
   await catalog.load(silent)
-  const ours = bytesOf(catalog.at('served').filter(({ last }) => last.number <= oldBlocks))
-  const geths = await historyBytesOf(node)
+  const ours = bytesOf(catalog.at('served'))
+  const geths = (await historyBytesOf(node)) - (await genesisBytesOf(chain.net))
 
   const sizeRow = (server: string, bytes: number) => ({
-    what: `history of ${oldBlocks} blocks`,
+    what: 'state history',
     server,
     bytes,
     ratio: bytes / geths,
@@ -85,6 +87,18 @@ export const measureArchive: Part = async ({ quick, rounds, log }) => {
     rows: [...calls, importRow, sizeRow('geth', geths), sizeRow('replica', ours)],
     headline: { archive: ours / geths, old_call: calls[1]?.ratio as number },
   }
+}
+
+/** Returns the size of geth's history of the genesis alone, of which a replica needs none. */
+async function genesisBytesOf({ dir, genesisFile }: Devnet): Promise<number> {
+  mkdirSync(join(dir, 'empty'))
+  const net = Devnet.open(join(dir, 'empty'))
+  copyFileSync(genesisFile, net.genesisFile)
+
+  const node = await net.addNode(PATH_ARCHIVE)
+  for (let i = 0; i <= RECENT_BLOCKS; i++) await net.produce()
+  await waitFor('the index of the genesis', 60_000, () => node.rpc('eth_getBalance', FEE_RECIPIENT, '0x0'))
+  return historyBytesOf(node)
 }
 
 /** Stops geth, and returns the size of its state history and of the index to it. */

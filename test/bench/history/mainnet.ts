@@ -61,7 +61,7 @@ export const measureMainnet: Part = async ({ quick, rounds, log }) => {
   const from = repository.at([peerObjects('peer', { dial: async () => request, clock }, scope.signal)])
   const copyMs: number[] = []
   while (copyMs.length < rounds) {
-    const target = { dataPath: join(folder, 'copy') }
+    const target = { dataPath: join(folder, 'copy'), freeDiskBytesMin: 0 }
     const to = openSealedChunks(target)
     copyMs.push(await cpuMsOf(() => Promise.all(chain.map((segment) => copySegment(segment, { from, to })))))
     rmSync(target.dataPath, { recursive: true })

@@ -27,7 +27,7 @@ export async function openSealing(path: string, window: Horizon, scope: Scope) {
   const kv = openLmdb({ path, mode: 'writer', durable: false })
   scope.defer(() => kv.close())
 
-  const owner = { dataPath: join(path, 'sealed') }
+  const owner = { dataPath: join(path, 'sealed'), freeDiskBytesMin: 0 }
   const repository = openSealedChunks(owner)
   const store = openStore(kv, { compress, openChain: openSealedReader(owner, scope) })
   const replica = await startReplica(kv, { horizon: { kind: 'all' }, compress })

@@ -200,7 +200,7 @@ export interface ReplicaStatus {
 
 /** Progress of a replica's state sync or backfill of data from before the start of its feed. */
 export interface SyncProgress {
-  /** `state`, `trie`, `backfill`, `history` or `index`. Another release may define others. */
+  /** `state`, `trie`, `backfill`, `history`, `import` or `index`. Another release may define others. */
   readonly what: string
   /** The progress in thousandths. It reaches 1,000 only on completion. */
   readonly permille: number

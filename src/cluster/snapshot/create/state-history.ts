@@ -9,7 +9,9 @@ import { SEALING_RECORD_VERSION } from '#cluster/net/versions.ts'
 import { copySegment, putSealedSegment } from '#cluster/snapshot/repository/history.ts'
 import type { Repository } from '#cluster/snapshot/repository/repository.ts'
 import type { ProgressCallback } from '#cluster/snapshot/repository/verify.ts'
-import type { BlockRef } from '#ethereum/chain/block/block-ref.ts'
+import type { Horizon } from '#base/lib/options.ts'
+import type { Header } from '#ethereum/chain/header/header.ts'
+import { isOutsideLength, sizeLimitOf } from '#store/sealed/window.ts'
 import type { Blob } from '#store/chunks/chunk.ts'
 import { bytesOf, type Manifest, type SealedSegment } from '#store/chunks/manifest.ts'
 import { readSegment } from '#store/sealed/read-segment.ts'
@@ -20,6 +22,8 @@ import { notReady, readForkChoiceState } from './pinned-block.ts'
 /** The replica may merge or seal segments while they are read. Each new attempt keeps what was written before. */
 const ATTEMPTS_MAX = 20
 const RETRY_MS = 500
+/** How long snapshots keep the window of a replica that takes no more of them. */
+const WINDOW_MS = 30 * 86_400_000
 
 export interface StateHistoryDeps {
   /** The replica's history. Without it, the snapshot has none. */
@@ -28,8 +32,7 @@ export interface StateHistoryDeps {
         /** Its store, opened with its base state. */
         readonly store: Pick<Store, 'view'>
         readonly repository: Repository
-        /** Reports whether a segment is within the replica's window, below newer ones of this size. */
-        readonly isWanted: (segment: SealedSegment, newerBytes: number) => boolean
+        readonly window: Horizon
       }
     | undefined
   readonly repository: Repository
@@ -40,17 +43,17 @@ export interface StateHistoryDeps {
 }
 
 /**
- * Writes the state history up to a finalized block, and returns its segments. Returns undefined before the feed has
+ * Writes the state history up to a finalized block, and returns its fields of the manifest. Returns undefined before the feed has
  * been upgraded, because release 0.4.0 would prune their chunks.
  *
  * @param previous the snapshot whose older segments are kept, because the replica may not have copied them yet
  * @throws Fault snapshot/*
  */
 export async function writeStateHistory(
-  block: BlockRef,
+  { header, takenAtMs }: { readonly header: Header; readonly takenAtMs: number },
   previous: Manifest | undefined,
   deps: StateHistoryDeps,
-): Promise<readonly SealedSegment[] | undefined> {
+): Promise<Pick<Manifest, 'stateHistory' | 'stateWindows'> | undefined> {
   const { sealed, clock } = deps
   if (sealed === undefined || withView(sealed.store, readForkChoiceState).schema < SEALING_RECORD_VERSION)
     return undefined
@@ -58,7 +61,7 @@ export async function writeStateHistory(
   const written = new Map<string, SealedSegment>()
   for (let attempt = 1; ; attempt++) {
     try {
-      await writeOwn(block.number, written, { ...deps, sealed })
+      await writeOwn(header.number, written, { ...deps, sealed })
       break
     } catch (error) {
       if (faultCode(error) !== 'history/not-ready' && faultCode(error) !== 'snapshot/damaged') throw error
@@ -68,8 +71,20 @@ export async function writeStateHistory(
   }
 
   const all = uncovered([...written.values(), ...(previous?.stateHistory ?? [])])
-  const kept = all.filter((segment, i) => sealed.isWanted(segment, bytesOf(all.slice(i + 1))))
-  return kept.length > 0 ? kept : undefined
+  const isOther = (window: Horizon): boolean => JSON.stringify(window) !== JSON.stringify(sealed.window)
+  const others = (previous?.stateWindows ?? []).filter(
+    (one) => isOther(one.window) && takenAtMs - one.takenAtMs < WINDOW_MS,
+  )
+  const stateWindows = [...others, { window: sealed.window, takenAtMs }]
+
+  const stateHistory = all.filter((segment, i) =>
+    stateWindows.some(
+      ({ window }) =>
+        !isOutsideLength(segment, window, header) &&
+        bytesOf(all.slice(i)) <= (sizeLimitOf(window) ?? Infinity),
+    ),
+  )
+  return stateHistory.length > 0 ? { stateHistory, stateWindows } : undefined
 }
 
 /** Copies the replica's segments, and seals the blocks that they lack. Adds each to `written`, by its index's hash. */

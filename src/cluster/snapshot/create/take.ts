@@ -275,7 +275,7 @@ async function write(capture: Capture, deps: RunDeps): Promise<Manifest> {
     takenAtMs,
     hasPlainKeys: pinned.read(({ hasPartialState }) => !hasPartialState),
     history: history.length > 0 ? history : undefined,
-    stateHistory: await writeStateHistory(header, last, { ...deps, isStored }),
+    ...(await writeStateHistory({ header, takenAtMs }, last, { ...deps, isStored })),
     joinPoint: await repository.put(encodeJoinPoint(pinned.point)),
     checkpoint: checkpoint && (await repository.put(checkpoint)),
   }

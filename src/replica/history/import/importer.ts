@@ -17,8 +17,9 @@ import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import type { Block } from '#ethereum/chain/block/frame.ts'
 import { type ChainConfig, isActive } from '#ethereum/chain/fork/rules.ts'
 import type { CallClient } from '#replica/backfill/fetch-block.ts'
-import type { Catalog } from '#replica/history/catalog.ts'
+import type { Catalog, Flag } from '#replica/history/catalog.ts'
 import { hasRightRoot, type OldStateDeps, withOldState } from '#replica/history/check-root.ts'
+import type { Copier } from '#replica/history/copier.ts'
 import type { HistorySettings } from '#replica/history/local-history.ts'
 import type { Sources } from '#replica/history/sources.ts'
 import type { StoreFacts } from '#replica/history/store-facts.ts'
@@ -26,7 +27,7 @@ import { bytesOf } from '#store/chunks/manifest.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { pauseAfter } from '#store/progress/throttle.ts'
 import { addAncestors } from '#store/sealed/read-segment.ts'
-import type { Chain } from '#store/sealed/segment.ts'
+import { bottomOf, type Chain } from '#store/sealed/segment.ts'
 import { ANCESTOR_HASHES } from '#store/sealed/segment-builder.ts'
 import { withView } from '#store/store.ts'
 import { estimateImport } from './estimate.ts'
@@ -37,13 +38,27 @@ import { completeRows, FIRST_LATE_KEY, type ImportedBlock, OlderSegment } from '
 
 /** The pause before the nodes are asked again whether they have older state. */
 const RETRY_MS = 600_000
-/** The pause after every node has supplied wrong changes. A restart of the replica ends it. */
-const FAILED_RETRY_MS = 86_400_000
 /** The pause after a node could not be asked, and between two looks at the operator's permission. */
 const SHORT_RETRY_MS = 5_000
 /** The fewest imported segments between two root checks. */
 const CHECKED_SEGMENTS_MIN = 8
 const LOG_EVERY_MS = 30_000
+/** Blocks are fetched this far ahead of the import at least, and twice as far at most. */
+const BLOCKS_AHEAD = 16_384
+/** The generation of imported segments, which no dispute between masters can affect. */
+const NO_GENERATION = 0
+const PERMISSIONS = ['import', 'import-if-unopposed'] as const
+
+export interface ImportSettings extends HistorySettings {
+  readonly isDefaultWindow: boolean
+  readonly loadPercent: number
+}
+
+/** `reason` is set if the import has failed. */
+interface Pause {
+  readonly retryMs: number
+  readonly reason?: string | undefined
+}
 
 export interface ImporterDeps extends OldStateDeps {
   readonly nodes: {
@@ -53,6 +68,7 @@ export interface ImporterDeps extends OldStateDeps {
     readonly config: Pick<ChainConfig, 'rulesAt'>
   }
   readonly catalog: Catalog
+  readonly copier: Pick<Copier, 'offers' | 'isPromised'>
   readonly sources: Pick<Sources, 'peers'>
   readonly conditions: Pick<Conditions<'history/import-stopped'>, 'set'>
   readonly sharedStatus: Pick<SharedStatus, 'setImportProgress' | 'conditions'>
@@ -70,36 +86,48 @@ interface Plan {
   /** The mean time for one block, with the pauses. */
   blockMs: number
   loggedMs: number
+  /** The store's oldest block, and since when backfill has not moved it. */
+  blocks?: { readonly from: number; readonly sinceMs: number }
+  /** Why the block `oldest` could not be imported. */
+  failure?: Fault
 }
 
 export class Importer {
   /** Grows while the import advances, so that peers keep waiting for it. */
   progress = 0
 
-  readonly #settings: HistorySettings & { readonly loadPercent: number }
+  /** The oldest block that the import needs in the store. */
+  blocksFrom: number | undefined
+
+  readonly #settings: ImportSettings
   readonly #deps: ImporterDeps
   #plan: Plan | undefined
   #resumeMs = Number.NEGATIVE_INFINITY
   /** The masters whose nodes have supplied wrong changes, which are tried last. */
   readonly #distrusted = new Set<string>()
+  /** Why the import has withdrawn its own permission. */
+  #failure: string | undefined
+  /** The block at which the state root was last found to lack destroyed slots. */
+  #inconclusiveAt: number | undefined
+  #hasAskedForPermission = false
 
-  constructor(settings: HistorySettings & { readonly loadPercent: number }, deps: ImporterDeps) {
+  constructor(settings: ImportSettings, deps: ImporterDeps) {
     this.#settings = settings
     this.#deps = deps
   }
 
-  /** The oldest block that the import needs in the store, if one is running. */
-  get blocksFrom(): number | undefined {
-    return this.#plan && Math.max(0, this.#plan.oldest + 1 - ANCESTOR_HASHES)
+  /** Reports whether the window would start an import if the operator allowed it. */
+  async isUnconfirmed(): Promise<boolean> {
+    return !this.#settings.isDefaultWindow && (await this.#permission()) === undefined
   }
 
   /** Imports one segment, or checks those that wait. Returns false if there was nothing to do. */
   async step(facts: StoreFacts, signal: AbortSignal): Promise<boolean> {
-    const { catalog, local, sources, clock } = this.#deps
+    const { local, copier, sources, clock } = this.#deps
     const served = local.bottom(facts)
-    if (served <= facts.wantedFrom) return this.#end({ retryMs: 0 })
-    if (clock.nowMs() < this.#resumeMs || !facts.isVerified) return false
-    if ((await catalog.flagSetAtMs('import')) === undefined) return this.#end({ retryMs: SHORT_RETRY_MS })
+    if (served <= facts.wantedFrom) return this.#finish({ retryMs: 0 })
+    if (clock.nowMs() < this.#resumeMs || !facts.isVerified || copier.isPromised(facts)) return false
+    if (!(await this.#isAllowed())) return this.#finish({ retryMs: SHORT_RETRY_MS, reason: this.#failure })
 
     if ((await sources.peers.read({ newest: served - 1, count: 1 })) !== undefined) return false
     try {
@@ -111,50 +139,93 @@ export class Importer {
 
       // Keep what has been imported, and go on with whichever node answers.
       const hasBegun = this.#plan !== undefined
-      this.#end({ retryMs: SHORT_RETRY_MS, reason: hasBegun ? error.message : undefined })
+      this.#interrupt({ retryMs: SHORT_RETRY_MS, reason: hasBegun ? error.message : undefined })
       if (hasBegun) return false
       throw error
     }
   }
 
+  async #permission(): Promise<Flag | undefined> {
+    for (const flag of PERMISSIONS)
+      if ((await this.#deps.catalog.flagSetAtMs(flag)) !== undefined) return flag
+    return undefined
+  }
+
+  /**
+   * Checks the permission to import. A new store has one because of its window, unless a peer with such a window has
+   * none: the window then dates from before imports existed, or that peer's import has failed.
+   */
+  async #isAllowed(): Promise<boolean> {
+    const { catalog, copier, log } = this.#deps
+    const permission = await this.#permission()
+    const isOpposed =
+      permission === 'import-if-unopposed' && copier.offers?.some(({ isUnconfirmed }) => isUnconfirmed)
+    if (isOpposed) await catalog.setFlag(permission, 'cleared')
+    if (permission !== undefined) return !isOpposed
+
+    if (!this.#settings.isDefaultWindow && !this.#hasAskedForPermission)
+      log.info(
+        'the window reaches further back than the state history: drover state import history gets it from an archive node',
+      )
+    this.#hasAskedForPermission = true
+    return false
+  }
+
   async #advance(facts: StoreFacts, signal: AbortSignal): Promise<boolean> {
-    const { catalog, local, sharedStatus, log } = this.#deps
+    const { catalog, local, log } = this.#deps
     const served = local.bottom(facts)
     const staged = local
       .chain(facts, catalog.at('imported'))
       .filter((one) => catalog.stageOf(one) === 'imported')
     const bottom = local.bottom(facts, staged)
 
+    // Without a node to go on with, serve what can be proven, and keep the rest.
     this.#plan ??= await this.#makePlan(facts, bottom)
     const plan = this.#plan
-    if (plan === undefined && staged.length === 0) return false
+    if (plan === undefined) return staged.length > 0 && this.#check(staged, signal)
 
     // The import ends at the window's size, and where the nodes' old blocks do.
-    const lacksBlocks = sharedStatus.conditions().includes('backfill/pruned') && facts.chainFrom > 0
+    const lacksBlocks = this.#lacksBlocks(plan, facts)
     const oldest = Math.max(
-      plan?.oldest ?? bottom,
+      plan.oldest,
       facts.wantedFrom,
       lacksBlocks ? facts.chainFrom + ANCESTOR_HASHES : 0,
     )
-    const isAtEnd = plan === undefined || bottom <= oldest || !local.hasRoomFor(0)
+    const isAtEnd = bottom <= oldest || !local.hasRoomFor(0)
 
     if (staged.length > 0 && (isAtEnd || served - bottom >= plan.checksAt)) {
-      await this.#check(staged, { number: bottom, isAtEnd }, signal)
-      if (plan !== undefined) plan.checksAt = 2 * (served - bottom)
-      return true
+      plan.checksAt = 2 * (served - bottom)
+      if ((await this.#check(staged, signal)) || !isAtEnd) return true
+
+      const reason = `${wrongRoot(bottom).message}, perhaps because it cannot list the storage of an account that was destroyed`
+      if (lacksBlocks) return this.#interrupt({ retryMs: RETRY_MS, reason })
+      throw plan.failure ?? new Fault('history/unproven', reason)
     }
+    if (plan.failure !== undefined) throw plan.failure
     if (isAtEnd) {
       log.info('state history import complete', { oldest: bottom })
-      return this.#end({ retryMs: RETRY_MS })
+      return this.#finish({ retryMs: RETRY_MS })
     }
 
     this.#showProgress(plan, { done: facts.feedStart - bottom, left: bottom - oldest })
-    const first = Math.max(oldest + 1, bottom - (bottom % this.#settings.segmentBlocks))
-    this.progress++
-    if (facts.chainFrom > Math.max(0, first - ANCESTOR_HASHES)) return false
+    const ahead = (Math.floor(bottom / BLOCKS_AHEAD) - 1) * BLOCKS_AHEAD
+    this.blocksFrom = Math.max(0, ahead, plan.oldest + 1 - ANCESTOR_HASHES)
 
-    await this.#importSegment({ first, last: bottom }, { plan, staged, generation: facts.generation }, signal)
+    const first = Math.max(oldest + 1, bottom - (bottom % this.#settings.segmentBlocks))
+    if (facts.chainFrom > Math.max(0, first - ANCESTOR_HASHES)) return false
+    await this.#importSegment({ first, last: bottom }, { plan, staged }, signal)
     return true
+  }
+
+  /** Reports whether backfill has ended above the blocks that the import needs. */
+  #lacksBlocks(plan: Plan, { chainFrom }: StoreFacts): boolean {
+    const { sharedStatus, clock } = this.#deps
+    if (chainFrom !== plan.blocks?.from || chainFrom <= (this.blocksFrom ?? chainFrom)) {
+      plan.blocks = { from: chainFrom, sinceMs: clock.nowMs() }
+      this.progress++
+    }
+    const isStalled = clock.nowMs() - plan.blocks.sinceMs >= RETRY_MS
+    return chainFrom > 0 && (isStalled || sharedStatus.conditions().includes('backfill/pruned'))
   }
 
   /** Finds a node with older state, and checks that the import fits the disk. Returns undefined if it cannot begin. */
@@ -182,7 +253,7 @@ export class Importer {
       const bytes = Math.ceil(share * estimate.history + Math.max(0, share - storedShare) * estimate.blocks)
       if (bytes > spareBytes()) {
         const reason = `it needs about ${bytes} bytes with its blocks, but ${spareBytes()} are free above --min-free-disk`
-        this.#end({ retryMs: RETRY_MS, reason })
+        this.#interrupt({ retryMs: RETRY_MS, reason })
         return undefined
       }
 
@@ -196,18 +267,14 @@ export class Importer {
     }
 
     if (faults[0] !== undefined) throw faults[0]
-    this.#end({ retryMs: masters.length === 0 ? SHORT_RETRY_MS : RETRY_MS })
+    this.#interrupt({ retryMs: masters.length === 0 ? SHORT_RETRY_MS : RETRY_MS })
     return undefined
   }
 
   /** Imports the blocks from `last` down to `first`, or as far as the node has their state, within the duty cycle. */
   async #importSegment(
     { first, last }: { readonly first: number; readonly last: number },
-    {
-      plan,
-      staged,
-      generation,
-    }: { readonly plan: Plan; readonly staged: Chain; readonly generation: number },
+    { plan, staged }: { readonly plan: Plan; readonly staged: Chain },
     signal: AbortSignal,
   ): Promise<void> {
     const { store, catalog, nodes, conditions, clock } = this.#deps
@@ -234,7 +301,9 @@ export class Importer {
           faultCode(error) === 'history/unproven' ? add(number, 'reads') : Promise.reject(error),
         )
       } catch (error) {
-        if (faultCode(error) !== 'backfill/pruned') throw error
+        // End above a block that cannot be proven, so that the newer ones are still checked and served.
+        if (faultCode(error) === 'history/unproven') plan.failure = error as Fault
+        else if (faultCode(error) !== 'backfill/pruned') throw error
         plan.oldest = number
         break
       }
@@ -248,12 +317,13 @@ export class Importer {
     withView(store, (view) => addAncestors(builder, view, number + 1))
     const slices = new TimeSlices(clock, signal)
     await catalog.put(
-      await putSealedSegment(builder.draft(generation), builder.rows(), { ...catalog, slices }),
+      await putSealedSegment(builder.draft(NO_GENERATION), builder.rows(), { ...catalog, slices }),
       'imported',
     )
 
     const blockMs = (clock.nowMs() - startMs) / (last - number)
     plan.blockMs = plan.blockMs === 0 ? blockMs : 0.9 * plan.blockMs + 0.1 * blockMs
+    this.#failure = undefined
     conditions.set('history/import-stopped', false)
   }
 
@@ -290,29 +360,25 @@ export class Importer {
 
   /**
    * Checks the root at the oldest imported block, and serves the segments if it is right. A wrong root means nothing
-   * yet if older blocks may still reveal destroyed slots.
+   * if older blocks may still reveal destroyed slots, so the segments above the newest such slot are then checked alone.
    *
+   * @returns false if no segment could be proven
    * @throws Fault history/unproven
    */
-  async #check(
-    staged: Chain,
-    { number, isAtEnd }: { number: number; isAtEnd: boolean },
-    signal: AbortSignal,
-  ) {
+  async #check(staged: Chain, signal: AbortSignal): Promise<boolean> {
     const { catalog, clock, log } = this.#deps
     const { repository } = catalog
+    const number = bottomOf(staged)
     const onStep = (): void => void this.progress++
+    if (number === this.#inconclusiveAt) return false
 
-    if (!(await hasRightRoot({ number, below: staged }, this.#deps, { loadPercent: 100, onStep, signal }))) {
-      const mayLackSlots = staged.some(({ unknown }) => unknown > 0)
-      if (mayLackSlots && !isAtEnd) return
-      const hint = mayLackSlots
-        ? ', perhaps because it cannot list the storage of an account that was destroyed'
-        : ''
-      throw new Fault(
-        'history/unproven',
-        `the node's changes do not lead to the state root of block ${number}${hint}`,
-      )
+    if (!(await hasRightRoot({ number, below: staged }, this.#deps, { onStep, signal }))) {
+      const complete = staged.slice(staged.findLastIndex(({ unknown }) => unknown > 0) + 1)
+      if (complete.length === staged.length) throw wrongRoot(number)
+
+      const isProven = complete.length > 0 && (await this.#check(complete, signal))
+      this.#inconclusiveAt = number
+      return isProven
     }
 
     // Begin with the newest, so that a kill leaves a served chain with imported segments below it.
@@ -334,20 +400,31 @@ export class Importer {
       onStep()
     }
     log.info('imported state history matches the state root', { oldest: number, bytes: bytesOf(staged) })
+    return true
   }
 
-  /** Discards what is unchecked after a node has supplied a wrong change. */
-  async #distrust(fault: Fault): Promise<boolean> {
+  /** Discards what is unchecked after a node has supplied a wrong change. With no other node, it waits for the operator. */
+  async #distrust({ message: reason }: Fault): Promise<boolean> {
     const { catalog, nodes } = this.#deps
     for (const segment of catalog.at('imported')) await catalog.remove(segment)
+    this.#inconclusiveAt = undefined
 
     if (this.#plan !== undefined) this.#distrusted.add(this.#plan.master)
-    const hasOther = nodes.masters().some((master) => !this.#distrusted.has(master))
-    return this.#end({ retryMs: hasOther ? SHORT_RETRY_MS : FAILED_RETRY_MS, reason: fault.message })
+    if (nodes.masters().every((master) => this.#distrusted.has(master))) {
+      for (const flag of PERMISSIONS) await catalog.setFlag(flag, 'cleared')
+      this.#failure = reason
+    }
+    return this.#interrupt({ retryMs: SHORT_RETRY_MS, reason })
   }
 
-  /** Ends or interrupts the import, with a reason if it has failed, and lets another replica take over. */
-  #end({ retryMs, reason }: { readonly retryMs: number; readonly reason?: string | undefined }): false {
+  /** Ends the import, so that the blocks which were fetched ahead for it may be pruned. */
+  #finish(pause: Pause): false {
+    this.blocksFrom = undefined
+    return this.#interrupt(pause)
+  }
+
+  /** Pauses the import, and lets another replica take over. */
+  #interrupt({ retryMs, reason }: Pause): false {
     const { sources, conditions, sharedStatus, clock } = this.#deps
     this.#plan = undefined
     this.#resumeMs = clock.nowMs() + retryMs
@@ -370,6 +447,10 @@ export class Importer {
     plan.loggedMs = clock.nowMs()
     log.info('importing state history', { blocksLeft: left, secondsLeft })
   }
+}
+
+function wrongRoot(number: number): Fault {
+  return new Fault('history/unproven', `the node's changes do not lead to the state root of block ${number}`)
 }
 
 function notReady(): never {

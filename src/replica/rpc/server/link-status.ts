@@ -54,6 +54,7 @@ export function linkStatus({
     const headAtMs = sharedStatus.headAtMs()
     const syncMarker = storeView.stateSyncMarker()
     const backfill = sharedStatus.backfillProgress()
+    const copied = sharedStatus.copyProgress()
     const imported = sharedStatus.importProgress()
     const conditions = sharedStatus.conditions()
     const repair = storeView.repairMarker()
@@ -95,7 +96,8 @@ export function linkStatus({
         isCompleteButUntrusted ? undefined : state,
         trieProgress(storeView, sharedStatus),
         backfill && { what: 'backfill', ...backfill },
-        imported && { what: 'history', ...imported },
+        copied && { what: 'history', ...copied },
+        imported && { what: 'import', ...imported },
         indexProgress(storeView, sharedStatus),
       ].filter((progress) => progress !== undefined),
       settings: Object.entries({ ...settings, tip: sharedStatus.settings.suggestedTip(head.head) })

@@ -7,7 +7,8 @@ import type { Horizon } from '#base/lib/options.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { StoreView } from '#store/store-view.ts'
 import type { Store } from '#store/store.ts'
-import { oldestRetained, SHORTEST_WINDOW, sizeLimitOf } from './state-history.ts'
+import { oldestRetained, SHORTEST_WINDOW } from './state-history.ts'
+import { sizeLimitOf } from '#store/sealed/window.ts'
 
 /** Rows of blocks dropped in one transaction, plus at most one block. */
 export const PRUNED_BLOCK_ROWS_MAX = 4_000

@@ -19,7 +19,8 @@ import { MERGE_POLICY } from '#store/diff-layers/limits.ts'
 import type { FittedWindow } from './disk-share.ts'
 import { HistoryLimit, type HistoryLimitDeps } from './history-limit.ts'
 import { blocksToPrune, isShortOf, PRUNED_BLOCK_ROWS_MAX } from './block-history.ts'
-import { sealedRowsTo, sizeLimitOf } from './state-history.ts'
+import { sealedRowsTo } from './state-history.ts'
+import { sizeLimitOf } from '#store/sealed/window.ts'
 
 /**
  * Log index entries regrouped per transaction. Each entry moves twice, from a list of 1 block to one of 16

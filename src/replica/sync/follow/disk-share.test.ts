@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { defaultBlockBytesMax } from '#replica/backfill/options.ts'
 import { fitToDisk } from './disk-share.ts'
-import { sizeLimitOf } from './state-history.ts'
+import { sizeLimitOf } from '#store/sealed/window.ts'
 
 const GB = 1e9
 const MONTH = { kind: 'time', seconds: 30 * 86_400 } as const

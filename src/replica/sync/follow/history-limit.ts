@@ -10,7 +10,8 @@ import type { Conditions } from '#base/telemetry/conditions.ts'
 import type { ApplierMetrics, ReplicaCondition } from '#replica/sync/metrics.ts'
 import type { Store } from '#store/store.ts'
 import type { StoreView } from '#store/store-view.ts'
-import { oldestRetained, type Reads, sizeLimitOf } from './state-history.ts'
+import { oldestRetained, type Reads } from './state-history.ts'
+import { sizeLimitOf } from '#store/sealed/window.ts'
 
 /**
  * The size to which a history may grow even on a low disk. A small chain needs no more for its whole window.

@@ -12,7 +12,7 @@ import type { Compressor } from '#base/io/compress.ts'
 import type { Horizon } from '#base/lib/options.ts'
 import type { RecordLog } from '#base/io/record-log/record-log.ts'
 import { readRange } from '#base/io/record-log/read-range.ts'
-import type { SealedSegment } from '#store/chunks/manifest.ts'
+import { sizeLimitOf } from '#store/sealed/window.ts'
 import type { StoreView } from '#store/store-view.ts'
 import { decodeFrame } from '#cluster/feed/codec/frame.ts'
 import { decodeRecord } from '#cluster/feed/codec/record.ts'
@@ -74,17 +74,6 @@ export function sealedRowsTo({ sealed, heads }: Pick<StoreView, 'sealed' | 'head
     heads.finalized.number,
     Math.max(0, heads.head.number - SHORTEST_WINDOW.blocks),
   )
-}
-
-/** Reports whether all blocks of a sealed segment are older than the window's length. */
-export function isOutsideLength({ last, times }: SealedSegment, horizon: Horizon, head: Header): boolean {
-  if (horizon.kind === 'blocks') return last.number <= head.number - horizon.blocks
-  return horizon.kind === 'time' && times[1] <= head.timestamp - horizon.seconds
-}
-
-/** Returns the window's size limit in bytes, or undefined if it has none. */
-export function sizeLimitOf(horizon: Horizon): number | undefined {
-  return horizon.kind === 'all' ? undefined : horizon.bytes
 }
 
 /** Returns the oldest block within the window's length. For a duration, it is none before `historyFrom`. */

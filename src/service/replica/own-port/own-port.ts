@@ -86,7 +86,7 @@ function ready(target: string, { service, sharedStatus }: OwnPortDeps) {
   const state = /[?&]state=([^&]*)/.exec(target)?.[1]
   if (state !== undefined && state !== 'full') return text(400, 'state must be full')
 
-  const lacking = sharedStatus.awaitsState() ? 'full state' : sharedStatus.awaitsHistory() && 'state history'
+  const lacking = sharedStatus.awaitsState() ? 'full state' : sharedStatus.copyProgress() && 'state history'
   const incomplete = state === 'full' && lacking ? `this replica does not have the ${lacking} yet` : undefined
   return readyResponse(service.notReadyReason() ?? incomplete, sharedStatus.shownCondition())
 }

@@ -40,6 +40,7 @@ import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import { type CallDeps, type DiscoveredPeers, createJoinPointFetcher } from '#replica/state-sync/sources.ts'
 import type { BackfillOptions } from '#replica/backfill/options.ts'
 import { openStore } from '#store/open-store.ts'
+import { inheritSealedHistory } from '#service/snapshot/sealed-history.ts'
 import { type GivenRetention, recordedShortage, settleRetention } from '#service/retention/retention.ts'
 import { createThreadPeers } from '#service/runtime/threads/thread-peers.ts'
 import { runThread } from '#service/runtime/threads/worker-entry.ts'
@@ -128,6 +129,8 @@ await runThread('applier', async ({ scope, onCommand }) => {
     flushUnderPressure(flush, { memory: processMemory, clock }, signal),
   )
 
+  if (historyPort !== undefined) await inheritSealedHistory(options, log)
+
   // Decide what to keep. A store without a record may have more than the main thread has assumed.
   const retention = await settleRetention(options, { store: openStore(kv, { compress }), log })
   const { stateHistory: horizon, blockHistory, trie } = retention
@@ -143,7 +146,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
   const sources = await openBaseSources(trieOptions, { sharedStatus: status, clock }, scope)
   const holds = options.serve as Part
   // Count as incomplete until the keeper has asked the other members for their history.
-  if (historyPort !== undefined) status.setAwaitsHistory(true)
+  if (historyPort !== undefined) status.setCopyProgress({ permille: 0, secondsLeft: 0 })
   const { isOnDemand } = options
   const keepsNoBlockHistory = holds === 'state' || isOnDemand
   const store = openStore(kv, {

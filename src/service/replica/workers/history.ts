@@ -20,6 +20,7 @@ import type { CallDeps } from '#replica/state-sync/sources.ts'
 import { notReady } from '#replica/state-sync/store-reads.ts'
 import type { Applier } from '#replica/sync/follow/applier.ts'
 import { createNodeClients } from '#service/replica/node-clients.ts'
+import { isDefaultStateWindow } from '#service/retention/retention.ts'
 import { genesisSource } from '#service/runtime/genesis-file.ts'
 import {
   collectSealedDamage,
@@ -93,7 +94,12 @@ export function startKeeper(options: ApplierThreadData['options'], deps: Deps, s
     const canImport = options.serve === 'all' && store.hasPartialState()
 
     keeper = new Keeper(
-      { window, segmentBlocks: SEGMENT_BLOCKS, loadPercent: options.syncDutyCyclePercent },
+      {
+        window,
+        isDefaultWindow: isDefaultStateWindow(window),
+        segmentBlocks: SEGMENT_BLOCKS,
+        loadPercent: options.syncDutyCyclePercent,
+      },
       {
         ...deps,
         store,
