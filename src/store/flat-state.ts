@@ -75,6 +75,8 @@ export interface StatePosition extends Pick<Status, 'lastClearedAt'> {
 export interface FlatStateView extends StateView {
   /** Returns the tagged key of the last account or slot that was read. It is valid until the next read of any view. */
   lastKey(kind: 'account' | 'slot'): Uint8Array
+  /** Returns blocks after which that key has the same value, if sealed history has shown them. Valid as long. */
+  lastRange(): SealedHistory['lastRange'] | undefined
 }
 
 /**
@@ -205,6 +207,10 @@ class FlatState implements FlatStateView {
 
   lastKey(kind: 'account' | 'slot'): Uint8Array {
     return (kind === 'slot' ? slotProbe : accountProbe).tagged
+  }
+
+  lastRange(): SealedHistory['lastRange'] | undefined {
+    return this.#position.sealed?.history.lastRange
   }
 
   #read(probe: Probe): Uint8Array | undefined {

@@ -101,10 +101,12 @@ class StateCache {
    * Caches `value` for the key and the block of the last `get`. It must come from the store, and not be a guess.
    *
    * @param tagged that key as the store has it: a byte for its kind, and its hash
+   * @param range the blocks around an old one after which the key has the same value
    */
-  put(number: number, tagged: Uint8Array): void {
+  put(number: number, tagged: Uint8Array, range?: { readonly first: number; readonly last: number }): void {
     const { addon, newest } = this.#chain as Chain
     const isSlot = tagged[0] === Tag.slot
+    if (range !== undefined) return addon.statePut(this.#buffer, isSlot, range.first, range.last, 0)
 
     // Leave the range open only if the diff layers show that no later block has changed the key.
     const isCovered = number >= mergedToOf(newest) && !(isSlot && newest.lastClearedAt > number)

@@ -111,7 +111,7 @@ export class StoreState implements StateView {
     const found = this.#flat.account(address, accountValue)
     stateCache.value[ACCOUNT_BYTES] = found
     if (number !== undefined && found !== Lookup.missing)
-      stateCache.put(number, this.#flat.lastKey('account'))
+      stateCache.put(number, this.#flat.lastKey('account'), this.#flat.lastRange())
     return found
   }
 
@@ -122,7 +122,7 @@ export class StoreState implements StateView {
       return isZero(slotValue) ? Lookup.absent : Lookup.found
 
     const found = this.#flat.slot(address, slot, slotValue)
-    if (number !== undefined && found !== Lookup.missing) stateCache.put(number, this.#flat.lastKey('slot'))
+    if (number !== undefined && found !== Lookup.missing) stateCache.put(number, this.#flat.lastKey('slot'), this.#flat.lastRange())
     return found
   }
 

@@ -49,6 +49,8 @@ export function createChainOpener(deps: LookupDeps): OpenChain {
 /** An open chain. Its reads throw Fault history/unavailable if a file is missing or damaged. */
 export class SealedHistory {
   readonly top: number
+  /** Blocks after which the key of the last lookup has the same value. */
+  readonly lastRange = { first: 0, last: 0 }
   readonly #chain: Chain
   readonly #readers: readonly SegmentReader[]
 
@@ -63,17 +65,24 @@ export class SealedHistory {
     const key = keyOfTagged(tagged)
     const probe = atBlock(key, 0)
     let from = number + 1
+    this.lastRange.first = number
+    this.lastRange.last = this.top
 
     for (const reader of this.#readers) {
       const { last, unknown } = reader.segment
       if (last.number < from) continue
 
       putU32(probe, key.length, from)
-      const found = reader.find(probe, from)
+      const versions = reader.versionsTo(probe, from)
+      const found = versions.at(-1)
       const clearedAt = unknown > 0 && tagged[0] === Tag.slot ? clearedUnseenAt(reader, key, from) : undefined
       if (clearedAt !== undefined && clearedAt < (found?.block ?? Number.POSITIVE_INFINITY))
         return { clearedAt }
-      if (found !== undefined) return found.value
+      if (found !== undefined) {
+        if (unknown === 0) this.lastRange.first = versions.at(-2)?.block ?? number
+        this.lastRange.last = found.block - 1
+        return found.value
+      }
       from = last.number + 1
     }
     return undefined
@@ -186,6 +195,6 @@ function clearedUnseenAt(reader: SegmentReader, slotKey: Uint8Array, from: numbe
   const key = keyOfKind(slotKey.subarray(0, HASH_BYTES), Kind.cleared)
 
   // Only the first clearing counts, because a complete one has a version of every slot that was not zero.
-  const first = reader.find(atBlock(key, from), from)
+  const first = reader.find(key, from)
   return first && (first.value[0] as number) & Cleared.incomplete ? first.block : undefined
 }

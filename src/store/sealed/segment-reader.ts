@@ -37,13 +37,18 @@ export class SegmentReader {
   }
 
   /**
-   * Returns a key's first version at or after a block, or undefined if it has none.
+   * Returns a key's first version at or after a block, and some of those before it. Empty if there is no such version.
    *
    * @param probe the key and the block, from `atBlock`
    */
-  find(probe: Uint8Array, block: number): Version | undefined {
+  versionsTo(probe: Uint8Array, block: number): readonly Version[] {
     const row = this.#findRow(probe)
-    return row && decodeTimeline(row).versions.find((version) => version.block >= block)
+    return row ? decodeTimeline(row, block).versions : []
+  }
+
+  /** Returns a key's first version at or after a block, or undefined if it has none. */
+  find(key: Uint8Array, block: number): Version | undefined {
+    return this.versionsTo(atBlock(key, block), block).at(-1)
   }
 
   /** Returns a key's next few versions from a block on, or undefined if it has none. */
@@ -57,7 +62,7 @@ export class SegmentReader {
 
   /** Returns the value of a constant. */
   constant(key: Uint8Array): Uint8Array | undefined {
-    return this.find(atBlock(key, 0), 0)?.value
+    return this.find(key, 0)?.value
   }
 
   /** Yields the rows from a key on. */

@@ -153,14 +153,14 @@ export function encodeTimeline({ key, plain, versions }: Timeline, rows: Row[]):
   }
 }
 
-/** Decodes one row. The result may share memory with it. */
-export function decodeTimeline({ key, value: bytes }: Row): Timeline {
+/** Decodes one row, up to its first version at or after the block `until`. The result may share memory with it. */
+export function decodeTimeline({ key, value: bytes }: Row, until = Number.POSITIVE_INFINITY): Timeline {
   const from = new ByteReader(bytes)
   const plainLength = from.u8() - 1
   const plain = plainLength < 0 ? undefined : from.raw(plainLength)
 
   const versions: Version[] = []
-  for (let before: Version | undefined; !from.ended; versions.push(before)) {
+  for (let before: Version | undefined; !from.ended && (before?.block ?? -1) < until; versions.push(before)) {
     const distance = from.varint()
     const block = before === undefined ? lastBlockOf(key) - distance : before.block + distance
     const header = from.varint()
