@@ -7,7 +7,7 @@
  *   --scenario all         rotates through the scenarios; a long run prints its progress and the command that continues it
  *   --scenario control     the control store instead of the cluster (docs/internals/control-store.md)
  *   --scenario head-switch only the read leases of a gateway group (docs/internals/routing.md#gateway-groups)
- *   --scenario history     only the sealed state history of three replicas (docs/internals/history.md)
+ *   --scenario history     only the sealed state history of three replicas (src/replica/history/README.md)
  *   --scenario zones       three zones, with --round-trip-ms, --loss-percent and --reads-per-second
  *   --scenario hosts       the same cluster through one outage, with --fault and --round-trip-ms
  *   --rhythm base|bsc      a block every 200 or 450 ms, and one timestamp for all blocks of a second

@@ -384,6 +384,9 @@ groups:
           or drover_replica_condition{code="replica/unchecked-state"} == 1
           or drover_replica_condition{code="trie/stalled"} == 1
           or drover_replica_condition{code="backfill/stalled"} == 1
+          or drover_replica_condition{code="history/single-copy"} == 1
+          or drover_replica_condition{code="history/damaged"} == 1
+          or drover_replica_condition{code="history/import-stopped"} == 1
           or drover_replica_condition{code="snapshot/unreadable"} == 1 or drover_master_condition{code="snapshot/unreadable"} == 1
           or drover_replica_condition{code="replica/no-join-point"} == 1
           or drover_master_condition{code="master/local-store"} == 1
@@ -397,6 +400,9 @@ groups:
             {{- if eq $labels.code "replica/unchecked-state" }}{{ $labels.instance }}: state from a filled gap or an unchecked snapshot is not served until this replica has checked its root (replica/unchecked-state){{ end }}
             {{- if eq $labels.code "trie/stalled" }}{{ $labels.instance }}: the build of the state trie is stalled (trie/stalled){{ end }}
             {{- if eq $labels.code "backfill/stalled" }}{{ $labels.instance }}: backfill is stalled: other replicas or the node serve the older blocks (backfill/stalled){{ end }}
+            {{- if eq $labels.code "history/single-copy" }}{{ $labels.instance }}: state history is missing here: only one other replica or snapshot has it (history/single-copy){{ end }}
+            {{- if eq $labels.code "history/damaged" }}{{ $labels.instance }}: sealed state history is damaged or wrong: no replica or snapshot has a copy of that part (history/damaged){{ end }}
+            {{- if eq $labels.code "history/import-stopped" }}{{ $labels.instance }}: the import of old state history has stopped: what has been verified is kept (history/import-stopped){{ end }}
             {{- if eq $labels.code "snapshot/unreadable" }}{{ $labels.instance }}: the snapshot storage is unreachable, or its snapshots are damaged: retrying (snapshot/unreadable){{ end }}
             {{- if eq $labels.code "replica/no-join-point" }}{{ $labels.instance }}: the replica is waiting for a complete replica: it cannot reach the head from the feed alone (replica/no-join-point){{ end }}
             {{- if eq $labels.code "master/local-store" }}{{ $labels.instance }}: the local store cannot be used: this master proves a block only if its node supplies the state (master/local-store){{ end }}
@@ -406,6 +412,9 @@ groups:
             {{- if eq $labels.code "replica/unchecked-state" }}Wait; the check needs the full state, and takes hours on a large chain.{{ end }}
             {{- if eq $labels.code "trie/stalled" }}See the log for the reason; it retries automatically.{{ end }}
             {{- if eq $labels.code "backfill/stalled" }}See the replica's log for the reason; it retries automatically.{{ end }}
+            {{- if eq $labels.code "history/single-copy" }}Replace no replica until this one has copied it; after an upgrade from 0.4.0, run drover feed upgrade; if copying fails, see the replica's log.{{ end }}
+            {{- if eq $labels.code "history/damaged" }}See the replica's log; start a replica or name a snapshot that has it, or delete the directory history and import it again.{{ end }}
+            {{- if eq $labels.code "history/import-stopped" }}See the replica's log for the reason; free disk space or add a master with another archive node, and run drover state import history.{{ end }}
             {{- if eq $labels.code "snapshot/unreadable" }}See the log for the reason; check the bucket or directory, its credentials, and the network.{{ end }}
             {{- if eq $labels.code "replica/no-join-point" }}See the log for the reason; start a complete replica, or name one with --state-from.{{ end }}
             {{- if eq $labels.code "master/local-store" }}See the master's log for the reason; it retries automatically. To run without a local store, pass --local-proving off.{{ end }}
@@ -447,7 +456,7 @@ groups:
           summary: |-
             {{- if eq $labels.code "replica/no-masters" }}{{ $labels.instance }}: the replica cannot fetch state from before its feed: other replicas or the node serve it (replica/no-masters){{ end }}
             {{- if eq $labels.code "replica/trace-format-mismatch" }}{{ $labels.instance }}: a node has trace_* in another format than the cluster, so their results differ (replica/trace-format-mismatch){{ end }}
-            {{- if eq $labels.code "replica/short-history" }}{{ $labels.instance }}: state history is shorter than configured: it has reached its size limit, or the disk is low (replica/short-history){{ end }}
+            {{- if eq $labels.code "replica/short-history" }}{{ $labels.instance }}: state history is shorter than configured: the disk is low (replica/short-history){{ end }}
             {{- if eq $labels.code "state-sync/no-source" }}{{ $labels.instance }}: state sync has no source: state is fetched on demand from the node (state-sync/no-source){{ end }}
             {{- if eq $labels.code "trie/no-state" }}{{ $labels.instance }}: the state trie cannot be built: this replica has no source of the full state (trie/no-state){{ end }}
             {{- if eq $labels.code "feed/low-retention" }}{{ $labels.instance }}: feed retention is low: after more than a short downtime, a replica would need a snapshot (feed/low-retention){{ end }}
@@ -458,7 +467,7 @@ groups:
           description: |-
             {{- if eq $labels.code "replica/no-masters" }}Start the replica with --masters.{{ end }}
             {{- if eq $labels.code "replica/trace-format-mismatch" }}Set --trace-format on all replicas: to the node's format once your callers expect it, or else to the present one. The log names both.{{ end }}
-            {{- if eq $labels.code "replica/short-history" }}Raise the size in --state-history and keep more than --min-free-disk free, or ask for fewer blocks.{{ end }}
+            {{- if eq $labels.code "replica/short-history" }}Keep more than --min-free-disk free, or lower --state-history.{{ end }}
             {{- if eq $labels.code "state-sync/no-source" }}Beside reth, let one replica read the node's data directory, and name it with --reth-datadir. Otherwise name a node of this chain that serves snap/1, such as geth or Nethermind, with --state-sync-enode.{{ end }}
             {{- if eq $labels.code "trie/no-state" }}Set --state sync, --state-from or --snapshots, or load a dump with `drover state import`; otherwise remove --trie.{{ end }}
             {{- if eq $labels.code "feed/low-retention" }}Avoid stopping this replica for long, and increase the retention of the feed.{{ end }}

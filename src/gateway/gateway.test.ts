@@ -30,6 +30,7 @@ async function rig(
   options: {
     masters?: Record<string, Master>
     replicas?: number
+    ranges?: readonly { historyFrom: number; chainFrom: number }[]
     inFlightMax?: number
     queuedMax?: number
   } = {},
@@ -50,7 +51,9 @@ async function rig(
   }
   const addresses = Array.from({ length: options.replicas ?? 2 }, (_, i) => `replica-${i}:1`)
   const replicas = await Promise.all(
-    addresses.map((address) => startStubReplica({ address, at: headAt(5) }, { transport, clock })),
+    addresses.map((address, i) =>
+      startStubReplica({ address, at: headAt(5), ...options.ranges?.[i] }, { transport, clock }),
+    ),
   )
   const directory = createDirectory({ replica: addresses, master: Object.keys(masters) })
   const meter = createMeterRegistry()
@@ -725,8 +728,12 @@ test('a large response from a replica is delivered in a batch between responses 
   await scope.close()
 })
 
-test("eth_capabilities extends a replica's ranges by those of the reachable nodes", async () => {
+test("eth_capabilities extends a replica's ranges by those of the other replicas and the reachable nodes", async () => {
   const { call, replicas, masters, clock, scope } = await rig({
+    ranges: [
+      { historyFrom: 50, chainFrom: 32 },
+      { historyFrom: 60, chainFrom: 30 },
+    ],
     masters: { 'a:1': () => undefined, 'b:1': () => undefined },
   })
   const from = (oldestBlock: string) => ({ disabled: false, oldestBlock })
@@ -757,8 +764,20 @@ test("eth_capabilities extends a replica's ranges by those of the reachable node
     state: from('0x5'),
     stateproofs: from('0x69'),
     logs: from('0x7'),
-    receipts: { disabled: true },
-    tx: { disabled: true },
+    blocks: from('0x1e'),
+    receipts: from('0x1e'),
+    tx: from('0x1e'),
   })
+
+  const {
+    stateFrom,
+    stateCopies,
+    replicas: ranges,
+  } = (await call('drover_status', [])).result as Record<string, unknown>
+  assert.deepEqual([stateFrom, stateCopies], ['0x32', 1])
+  assert.deepEqual(ranges, [
+    { stateFrom: '0x32', blocksFrom: '0x20' },
+    { stateFrom: '0x3c', blocksFrom: '0x1e' },
+  ])
   await scope.close()
 })

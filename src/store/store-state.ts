@@ -122,7 +122,8 @@ export class StoreState implements StateView {
       return isZero(slotValue) ? Lookup.absent : Lookup.found
 
     const found = this.#flat.slot(address, slot, slotValue)
-    if (number !== undefined && found !== Lookup.missing) stateCache.put(number, this.#flat.lastKey('slot'), this.#flat.lastRange())
+    if (number !== undefined && found !== Lookup.missing)
+      stateCache.put(number, this.#flat.lastKey('slot'), this.#flat.lastRange())
     return found
   }
 

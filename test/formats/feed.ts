@@ -262,6 +262,7 @@ const FORK_CHOICE = messages(
 /** Returns a feed with two blocks, a lease and half a frame, and the record that completes the frame. */
 async function sampleFeed() {
   const feed = new Feed()
+  feed.schema = 2
   await feed.begin()
   const frames = feed.branch(undefined, 'a', 3).map((frame) => ({ ...frame, source: 'execute' }))
   const [first, second, third] = frames as [Frame, Frame, Frame]

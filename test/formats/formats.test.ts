@@ -17,6 +17,7 @@ import { FEED_FORMATS } from './feed.ts'
 import { FILE_FORMATS } from './files.ts'
 import { GATEWAY_FORMATS } from './gateway.ts'
 import { GOSSIP } from './gossip.ts'
+import { SEALED_HISTORY } from './history.ts'
 import { LINK_FORMATS } from './link.ts'
 import { appendRecording, readRecordings, showBytes } from './recordings.ts'
 import { membersOf, type Parts, SRC } from './sample.ts'
@@ -32,6 +33,7 @@ const FORMATS = [
   ...GATEWAY_FORMATS,
   GOSSIP,
   ...LINK_FORMATS,
+  SEALED_HISTORY,
   SNAPSHOT,
   ...STORE_FORMATS,
 ]

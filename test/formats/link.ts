@@ -464,6 +464,16 @@ const STATE: Format = {
         { name: 'chunks/a', offset: 1, callerName: 'r1' },
         { piece: bytesOf(2), isLast: true, isBusy: false },
       ],
+      getSealedObject: [
+        'getSealedObject',
+        { name: 'chunks/a', offset: 1, callerName: '' },
+        { piece: bytesOf(2), isLast: true, isBusy: false },
+      ],
+      segments: [
+        'segments',
+        { cutAt: 1 },
+        { listing: '{}', from: 2, to: 3, rank: 4, claim: 'fetching', progress: 5 },
+      ],
       accuse: ['accuse', { reason: 'r' }, {}],
       enode: ['enode', {}, { enode: 'enode://a' }],
       admit: ['admit', { id: bytesOf(1) }, {}],

@@ -16,6 +16,7 @@ import { Repository } from '#cluster/snapshot/repository/repository.ts'
 import { verifySnapshot } from '#cluster/snapshot/repository/verify.ts'
 import { restoreStore } from '#cluster/snapshot/restore/restore.ts'
 import { openDirectoryStorage } from '#cluster/snapshot/storage/directory.ts'
+import { decodeManifest, encodeManifest } from '#store/chunks/manifest.ts'
 import { openStore } from '#store/open-store.ts'
 import { withView } from '#store/store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
@@ -87,6 +88,30 @@ const history = files('history', {
   },
 })
 
+const SEALED = {
+  first: 1,
+  last: blockOf(2),
+  bytes: 3,
+  index: { hash: 'a', bytes: 4 },
+  checksum: 5,
+  times: [6, 7],
+  unknown: 8,
+  gaps: [[1, 2]],
+  generation: 9,
+}
+const STATE_HISTORY = { stateHistory: [SEALED], stateWindows: [{ window: { kind: 'all' }, takenAtMs: 10 }] }
+const stateHistory: Sample = {
+  name: 'stateHistory',
+  write() {
+    const { id, bytes } = encodeManifest(STATE_HISTORY)
+    return { [id]: bytes }
+  },
+  check(parts) {
+    for (const [id, bytes] of Object.entries(parts))
+      assertSame(decodeManifest(id, bytes), { ...STATE_HISTORY, id })
+  },
+}
+
 const lock = files('lock', {
   rows: ['snapshot locks; the owner of local chunks'],
   async write(dir) {
@@ -115,5 +140,5 @@ const kept = files('kept', {
 export const SNAPSHOT: Format = {
   name: 'snapshot',
   version: constantOf('store/chunks/manifest.ts', 'SCHEMA'),
-  samples: [state, history, lock, testRestore, kept],
+  samples: [state, history, stateHistory, lock, testRestore, kept],
 }

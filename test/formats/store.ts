@@ -19,6 +19,8 @@ import { SideChainStore } from '#replica/sync/side-chain/side-chain-store.ts'
 import { openBaseStore } from '#store/base-state/base.ts'
 import { keyOf } from '#store/base-state/entries.ts'
 import { decodeJoinPoint, encodeJoinPoint } from '#store/base-state/join-point.ts'
+import { putSealed, readSealedChain } from '#store/sealed/sealed-marker.ts'
+import type { Chain } from '#store/sealed/segment.ts'
 import { readRepairMarker, updateRepairMarker } from '#store/base-state/repair-marker.ts'
 import { readSyncMarker } from '#store/base-state/sync-marker.ts'
 import { addCodes, hasCode, readSyncedValue } from '#store/base-state/synced-state.ts'
@@ -338,7 +340,16 @@ const fullIdentity = {
 } as const
 
 const MARKERS = [
-  ...markers('status', { put: meta.putStatus, read: meta.readStatus }, { full: STATUS }),
+  ...markers(
+    'status',
+    { put: meta.putStatus, read: meta.readStatus },
+    { full: STATUS, sealed: { ...STATUS, windowFrom: 1, sealed: { from: 2, to: 21, version: 22 } } },
+  ),
+  ...markers<Chain>(
+    'sealed',
+    { put: (tx, chain) => putSealed(tx, { ...STATUS }, { chain, from: 0 }), read: readSealedChain },
+    { none: [] },
+  ),
   ...markers('identity', { put: meta.putIdentity, read: meta.readIdentity }, { full: fullIdentity }),
   ...markers('restart', { put: meta.putRestart, read: meta.readRestart }, { full: start }),
   ...markers<Uint8Array>(

@@ -33,15 +33,15 @@ const OTHERS = {
     node-gate:REEXEC_BLOCKS_MAX read-back:FAR_AHEAD_BLOCKS engine-catch-up:REORG_BLOCKS_MAX flush-control:HEADS_AFTER
     chain-source:OLD_BLOCK_DEPTH dev-node:REVERT_DEPTH_BLOCKS anvil:EPOCH_BLOCKS start-block:REORG_DEPTH_BLOCKS
     start-block:FINALIZED_DEPTH_MAX start-block:SPARE_BLOCKS start-block:TRIE_DEPTH_BLOCKS health:STAND_IN_LAG_BLOCKS_MAX
-    state-history:SHORTEST_WINDOW examples:SEARCHED_BLOCKS generated-requests:TRACED_DEPTH_MAX`,
+    state-history:SHORTEST_WINDOW history-import:PRUNED_BLOCKS_MAX examples:SEARCHED_BLOCKS generated-requests:TRACED_DEPTH_MAX`,
   'every reader of a feed, in any release, must decide alike and without a clock': `tree:RETAINED_BLOCKS
     head-selection:CLEARLY_AHEAD follow-node:BRANCH_LEAD_BLOCKS leases:BEHIND_MAX mismatch:COMPARED_BLOCKS`,
   'a stored format or a message fixes it': `posting-runs:EPOCH_BLOCKS link-status:INDEX_LAG_BLOCKS_MAX segments:SHIFTS
-    history:SEGMENT_BLOCKS head:PASSED_HEADS_MAX head-move:MOVE_BLOCKS_MAX client-chain:RECENT_BLOCKS`,
+    history:SEGMENT_BLOCKS keeper:SEGMENT_BLOCKS head:PASSED_HEADS_MAX head-move:MOVE_BLOCKS_MAX client-chain:RECENT_BLOCKS`,
   'it applies only together with a time': `health:LAG_BLOCKS health:SIGHTINGS_MAX members:UNPUBLISHED_BLOCKS`,
   'it bounds how stale something may be, so shorter is safe': `guarded-block:BORROWED_BLOCKS portable-calls:HEAD_BLOCKS
     rejoin:FINALITY_WAIT_BLOCKS compaction:DEFERRED_BLOCKS_MAX chain-events:CURSOR_AGE_BLOCKS_MAX
-    limits:HEAD_EVENT_EVERY_BLOCKS`,
+    limits:HEAD_EVENT_EVERY_BLOCKS copies:SLACK_BLOCKS`,
   'the operator chooses it': '--block-history --max-lag --drop-old-blocks --range-blocks',
   'it bounds the work of one request': `--max-blocks-per-filter --max-trace-filter-blocks --max-fee-history-blocks
     nodeTraceBlocksMax nodeSimulatedBlocksMax nodeOverrideDepthMax gethTraceFilterBlocksMax simulatedBlocksMax
@@ -57,12 +57,12 @@ const OTHERS = {
     chain-walker:REJECTED_BLOCKS_MAX rules-check:AWAITED_PROBES_MAX block-prover:SKIPPED_EXECUTIONS_MAX
     state-retention:GAP_REACH_BLOCKS witness-prefetcher:LAG_BLOCKS_MIN healer:STEP_BLOCKS_MAX feed-index:COMPACT_BATCH_BLOCKS
     catch-up-policy:SECOND_PROBE_BLOCKS recent-blocks:ANCESTOR_READS changes:BLOCKS_PER_BATCH restore:BLOCKS_AT_ONCE
-    guessed-keys:DEPTHS logs:RECENT_BLOCKS`,
+    guessed-keys:DEPTHS logs:RECENT_BLOCKS importer:BLOCKS_AHEAD store-facts:ESTIMATE_MARGIN_BLOCKS`,
   'it is the size of a sample or of a display': `chain-watch:RECENT_BLOCKS state-history:MEDIAN_BLOCKS
     state-history:SAMPLE_FRAMES probe:RECEIPT_SAMPLES probe:FOLLOWING_SAMPLES_MAX examples:CONTROL_BLOCKS take:HOT_BLOCKS
     example-calls:LOG_RANGE_BLOCKS prove-block:SEARCHED_BLOCKS_MAX generated-requests:DEPTHS run:USUAL_LAG_BLOCKS
     faults:REORG_DEPTH recent-blocks:BLOCKS_KEPT status-timestamps:HEADS_KEPT block-timelines:TIMELINES_MAX
-    chain-sample:RANGE_BLOCKS chain-sample:PROVABLE_BLOCKS chain-sample:BLOCKS_MAX`,
+    chain-sample:RANGE_BLOCKS chain-sample:PROVABLE_BLOCKS chain-sample:BLOCKS_MAX history-import:TIMED_BLOCKS`,
   'it only has the name': `meta:NO_DIFF_LAYERS log-postings:JOIN_DEPTH_RATIO transaction:SCAN_READ_AHEAD
     strict-json:DEPTH_MAX limits:PIPELINE_DEPTH mdbx:DEPTH_MAX call-results:LOG_DEPTH state-peers:BEHIND
     batch-execution:LOOK_AHEAD block-data:RECEIPT_DEPTH block-data:LOG_DEPTH unparsed-response:DEPTH_MAX

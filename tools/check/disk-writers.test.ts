@@ -32,7 +32,7 @@ const DIRECT = {
     'base/io/node/disk/directory-lock.ts',
     'store/lmdb/checkpoints.ts',
   ],
-  'it only creates symbolic links': ['service/snapshot/base-volume.ts'],
+  'they only create links': ['service/snapshot/base-volume.ts', 'service/snapshot/sealed-history.ts'],
   "it writes the files of the demo's own anvil": ['cli/dev/watchdog.ts'],
   'they write to stderr or to /proc': [
     'service/runtime/lifecycle/process-title.ts',

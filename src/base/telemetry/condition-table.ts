@@ -105,7 +105,7 @@ export const CONDITIONS = {
     remedy:
       'give a master an archive node and run drover state import history, or wait until the window has passed it',
     ready: 'ready',
-    level: 'warn',
+    level: 'info',
   },
   'history/import-stopped': {
     message: 'the import of old state history has stopped: what has been verified is kept',

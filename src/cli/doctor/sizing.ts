@@ -13,6 +13,9 @@ import { estimateStore } from '#store/size-estimate.ts'
 import { TRIE_BYTES_PER_LEAF } from '#store/trie/limits.ts'
 import { type ChainSample, DAY_SECONDS } from './chain-sample.ts'
 
+/** The size of sealed state history, as a share of its size in a store. From the benchmark `history`. */
+export const SEALED_SHARE = 0.4
+
 /**
  * The CPU time of each role for an empty block and for a million gas, in ms, fitted to benchmarks such as `chains`,
  * on cores on which geth imports 140 Mgas/s. A master's depends on whether it executes a block, proves the changes
@@ -72,9 +75,10 @@ export function sizeChain(
   // A master sends two heartbeats for each block, and more on a slow chain.
   const heartbeats = Math.max(2, (blockTimeMs ?? 0) / HEARTBEAT_MS)
   const recordBytes = BLOCK_RECORDS_BYTES + heartbeats * HEARTBEAT_BYTES
+  const stateHistory = changes && SEALED_SHARE * changes.stateHistory
   const perBlock = {
     blocks: contents?.blocks,
-    stateHistory: changes?.stateHistory,
+    stateHistory,
     state: changes?.state,
     localStore: changes && changes.state + Math.max(0, changes.leaves) * TRIE_BYTES_PER_LEAF,
     feed: contents && changes && contents.frame + changes.frame + recordBytes,
@@ -102,7 +106,7 @@ export function sizeChain(
     replicaBytes: {
       state: estimateStore(chain.genesisHash).stateBytes || null,
       blocks: growthIn(blocksPerDay && DEFAULT_BLOCK_DAYS * blocksPerDay).blocks,
-      stateHistory: changes ? defaultStateHistoryBytes(changes.stateHistory) : null,
+      stateHistory: stateHistory === undefined ? null : defaultStateHistoryBytes(stateHistory),
     },
     cores: blockTimeMs
       ? { master: coresOf(master), replica: coresOf(CPU_MS.replica), gateway: coresOf(CPU_MS.gateway) }

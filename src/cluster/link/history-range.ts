@@ -1,7 +1,8 @@
 /** How far back a cluster serves state, from its replicas' ranges. Every gateway and every status gives this answer. */
+import { blocksLasting } from '#ethereum/chain/block/window.ts'
 
 /** Replicas with the same window differ by this many blocks at most, because they prune at different moments. */
-const SKEW_BLOCKS = 2
+export const PRUNING_SKEW_BLOCKS = blocksLasting(4_000)
 
 export interface ReplicaRange {
   /** The oldest block whose state the replica serves. */
@@ -19,5 +20,5 @@ export function stateRangeOf(
   if (counted.length === 0) return undefined
 
   const from = Math.min(...counted.map(({ stateFrom }) => stateFrom))
-  return { from, copies: complete.filter(({ stateFrom }) => stateFrom <= from + SKEW_BLOCKS).length }
+  return { from, copies: complete.filter(({ stateFrom }) => stateFrom <= from + PRUNING_SKEW_BLOCKS).length }
 }

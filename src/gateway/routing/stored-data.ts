@@ -4,20 +4,14 @@
  * first sent to any replica, and only then to one that may have more, so the gateway never parses the many
  * calls that all of them can serve.
  */
-import { blocksLasting } from '#ethereum/chain/block/window.ts'
 import { covers, type NeededPart } from '#ethereum/chain/part.ts'
 import type { Link } from '#cluster/link/client.ts'
+import { PRUNING_SKEW_BLOCKS } from '#cluster/link/history-range.ts'
 import { lacksState } from '#cluster/link/partial-state.ts'
 import type { ForwardReason } from '#ethereum/rpc/methods/forward-reasons.ts'
 import type { Need } from '#ethereum/rpc/methods/need.ts'
 import { hasTrait } from '#ethereum/rpc/methods/method-table.ts'
 import { feedOf } from './links.ts'
-
-/**
- * How far the oldest blocks of replicas with the same history window may differ, because they prune at
- * different times.
- */
-const PRUNING_SKEW_BLOCKS = blocksLasting(4_000)
 
 /**
  * A replica that could not serve a call, with its reason. If it prunes blocks, `prunedBelow` is its oldest

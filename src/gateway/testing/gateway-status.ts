@@ -6,6 +6,7 @@ export function gatewayStatus(members: Pick<GatewayStatus, 'replicas' | 'masters
     id: 'gateway',
     service: 'serving',
     recent: { requests: 0, failed: 0 },
+    recordVersion: 3,
     upSeconds: 9,
     cluster: 'c',
     chainId: 1,

@@ -1,5 +1,5 @@
 /**
- * The keeper of a replica's sealed state history (docs/internals/history.md). It runs three loops. One seals, prunes and
+ * The keeper of a replica's sealed state history (README.md). It runs three loops. One seals, prunes and
  * publishes (local-history.ts), and one runs the weekly check (auditor.ts). The third takes the other long steps, one
  * at a time and the most urgent first:
  *

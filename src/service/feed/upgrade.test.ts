@@ -53,3 +53,8 @@ test('findUpgradeBlocker rejects an unreachable member, a missing --gateway and 
   assert.match(findUpgradeBlocker(2, 'c', []) ?? '', /--gateway/)
   assert.match(findUpgradeBlocker(2, 'd', [status([replica('r1', 2)], [])]) ?? '', /serves cluster c/)
 })
+
+test('findUpgradeBlocker rejects a gateway of release 0.4.0, which reports no version', () => {
+  const { recordVersion: _, ...old } = status([replica('r1', 3)], [master('m1', 3)])
+  assert.match(findUpgradeBlocker(3, 'c', [old]) ?? '', /the gateway gateway runs an earlier release/)
+})

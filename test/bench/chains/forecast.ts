@@ -1,4 +1,5 @@
 /** Compares the disk growth that `drover doctor` forecasts for a node's blocks with what they have added. */
+import { SEALED_SHARE } from '#cli/doctor/sizing.ts'
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import type { Sizing } from '#cli/doctor/sizing.ts'
@@ -15,7 +16,11 @@ export async function checkForecast(deployment: Deployment, measured: BenchRow):
   const { blocks, stateHistory, state, feed } = (await readSizing(deployment)).bytesPerBlock
   const kbOf = (...parts: readonly (number | null)[]): number =>
     parts.reduce((sum: number, bytes) => sum + (bytes ?? Number.NaN), 0) / 1e3
-  const forecast = { replicaDiskKb: kbOf(blocks, stateHistory, state), feedDiskKb: kbOf(feed) }
+  // The run is too short for its history to be sealed.
+  const forecast = {
+    replicaDiskKb: kbOf(blocks, stateHistory && stateHistory / SEALED_SHARE, state),
+    feedDiskKb: kbOf(feed),
+  }
 
   const violations = Object.entries(forecast).flatMap(([field, kb]) => {
     const actual = Number(measured[field])

@@ -79,7 +79,9 @@ test(
     await snapshot()
 
     // After the upgrade, everything is still written as release 0.4.0 reads it.
-    await restart([...cluster.others, replica.process], PROJECT)
+    await restart([replica.process], PROJECT)
+    assert.equal(await stateFrom(cluster.url), oldest)
+    await restart(cluster.others, PROJECT)
     await grow(140)
     assert.doesNotMatch(await snapshot(), /state history/)
     assert.match(await cluster.status(), /drover feed upgrade/)

@@ -785,7 +785,12 @@ test('drover_status reports the cluster and the served blocks', async () => {
   const { add, items } = replica()
   const { hash, number } = add().block.header
   const [item] = await items(call('drover_status'))
-  const status = result(item) as { head: object; cluster: string; stateFrom: string }
+  assert.ok(item?.kind === 'forward', 'the gateway adds the ranges of the other replicas')
+  const status = JSON.parse(item.otherwise as string).result as {
+    head: object
+    cluster: string
+    stateFrom: string
+  }
   assert.deepEqual(status.head, { number: `0x${number}`, hash })
   assert.deepEqual([typeof status.cluster, status.stateFrom], ['string', '0x0'])
 })

@@ -111,7 +111,7 @@ const OUTCOMES = {
   eth_getTransactionReceipt: ['answered', TRANSACTION], eth_getBlockReceipts: ['answered', AT], eth_getLogs: ['answered', {}],
   debug_getRawBlock: ['answered', AT], debug_getRawHeader: ['answered', AT], debug_getRawReceipts: ['answered', AT],
   debug_getRawTransaction: ['answered', TRANSACTION],
-  drover_status: ['answered'], drover_getBlockDelta: ['answered', AT], drover_getStorageRange: ['answered', WHO],
+  drover_status: ['client_only'], drover_getBlockDelta: ['answered', AT], drover_getStorageRange: ['answered', WHO],
   drover_getLogs: ['answered', {}], drover_transactionStatus: ['answered', TRANSACTION],
   drover_getStateChanges: ['answered', {}], drover_callWithNearestRules: ['answered', 'eth_call', [CALL]],
   drover_portableCall: ['answered-32000', 'eth_call', [CALL]],

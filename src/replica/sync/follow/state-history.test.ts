@@ -71,12 +71,11 @@ function limited(horizon: Horizon) {
   }
 }
 
-test('the history counts as short from when its size prunes it until the window fits again', () => {
+test('a history that has reached its size limit is pruned, and does not count as short', () => {
   const at = limited({ kind: 'blocks', blocks: 900, bytes: 1_000 })
   assert.deepEqual(at(1_000), [100, false])
-  assert.deepEqual(at(1_001), [116, true])
-  assert.deepEqual(at(800, { historyFrom: 116 }), [116, true])
-  assert.deepEqual(at(950, { historyFrom: 99 }), [100, true])
+  assert.deepEqual(at(1_001), [116, false])
+  assert.deepEqual(at(800, { historyFrom: 116 }), [116, false])
   assert.deepEqual(at(800, { historyFrom: 99 }), [100, false])
   assert.deepEqual(limited({ kind: 'bytes', bytes: 1_000 })(1_001), [116, false])
 })

@@ -23,6 +23,8 @@ export const address = (n: number): Uint8Array => new Uint8Array(20).fill(n)
 export class Feed {
   readonly log = createMemoryRecordLog()
   readonly chain: ChainBuilder
+  /** The schema of the records that are published from now on. */
+  schema = RECORD_VERSIONS_WRITTEN.to
   readonly #sequences = new Map<string, number>()
 
   constructor(
@@ -60,7 +62,7 @@ export class Feed {
       const sequence = 1 + (this.#sequences.get(producer) ?? 0)
       this.#sequences.set(producer, sequence)
       const envelope = {
-        schema: RECORD_VERSIONS_WRITTEN.to,
+        schema: this.schema,
         cluster: 'test',
         producer,
         epoch: 1,
