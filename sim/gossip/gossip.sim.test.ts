@@ -1,5 +1,5 @@
 /**
- * Scaled-down versions of the studies in docs/internals/gossip.md, and regression tests for problems that appear only
+ * Scaled-down versions of the studies in README.md, and regression tests for problems that appear only
  * in a complete gossip network.
  */
 import assert from 'node:assert/strict'

@@ -1,6 +1,6 @@
 /**
  * Compares strategies for sharing broadcast trees between origins, measured on the same overlay
- * (docs/decisions/0020).
+ * (README.md).
  */
 import type { Prng } from '#base/lib/prng.ts'
 import type { PeerSets } from '#cluster/gossip/hyparview/peer-sets.ts'

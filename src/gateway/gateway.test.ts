@@ -732,7 +732,7 @@ test("eth_capabilities extends a replica's ranges by those of the other replicas
   const { call, replicas, masters, clock, scope } = await rig({
     ranges: [
       { historyFrom: 50, chainFrom: 32 },
-      { historyFrom: 60, chainFrom: 30 },
+      { historyFrom: 90, chainFrom: 30 },
     ],
     masters: { 'a:1': () => undefined, 'b:1': () => undefined },
   })
@@ -777,7 +777,7 @@ test("eth_capabilities extends a replica's ranges by those of the other replicas
   assert.deepEqual([stateFrom, stateCopies], ['0x32', 1])
   assert.deepEqual(ranges, [
     { stateFrom: '0x32', blocksFrom: '0x20' },
-    { stateFrom: '0x3c', blocksFrom: '0x1e' },
+    { stateFrom: '0x5a', blocksFrom: '0x1e' },
   ])
   await scope.close()
 })

@@ -17,7 +17,6 @@ import { ByteReader, ByteWriter } from './codec/bytes.ts'
 import type { Heads, StoreStartBlock, StoredFork, StoreIdentity } from './identity.ts'
 import { getParts, partKey, removeParts, replaceParts } from './parts.ts'
 import { NOT_WIDENED, type Widening } from './history/segments.ts'
-import type { SealedStatus } from './sealed/sealed-marker.ts'
 import { configText } from '#ethereum/chain/fork/later-forks.ts'
 import { traceFormatField } from '#ethereum/chain/trace-format.ts'
 
@@ -120,6 +119,15 @@ export const NO_DIFF_LAYERS: DiffLayerStatus = { blocks: 0, changes: 0, merge: u
 /** Returns the oldest stored block if older ones have been pruned, and otherwise 0. */
 export function prunedBelow({ hasPrunedBlocks, chainFrom, olderBlocks }: Readonly<Status>): number {
   return hasPrunedBlocks ? chainFrom - olderBlocks : 0
+}
+
+/** What every view needs to know of the sealed segments that the store serves (sealed/sealed-marker.ts). */
+export interface SealedStatus {
+  /** The oldest block whose state may be served from the segments, and their last block. */
+  readonly from: number
+  readonly to: number
+  /** Changes with the list of segments. */
+  readonly version: number
 }
 
 /** Returns the block up to which the trie's history is pruned. */

@@ -11,7 +11,6 @@ import type { Part } from '#ethereum/chain/part.ts'
 import type { Address, BlockHash, BlockRef, Hash32 } from '#ethereum/chain/block/block-ref.ts'
 import type { LogChanges } from '#ethereum/chain/block/client-json.ts'
 import type { BlockFrame, Withdrawal } from '#ethereum/chain/block/frame.ts'
-import type { DeltaPreimages } from '#ethereum/chain/delta/delta.ts'
 import type { Header } from '#ethereum/chain/header/header.ts'
 import type { Receipt } from '#ethereum/chain/transaction/receipt.ts'
 import type { StateView } from '#ethereum/chain/state-view.ts'
@@ -27,6 +26,7 @@ import type { Range } from './base-state/entries.ts'
 import type { WantedRange } from './state-range.ts'
 import type { JoinPoint } from './base-state/join-point.ts'
 import type { LocalRows } from './base-state/local-layer.ts'
+import type { ChangedKeys } from './changed-keys.ts'
 import type { BlockAnnex } from './codec/annex.ts'
 import type { TransactionVisitor } from './codec/body.ts'
 import type { Heads, StoreIdentity } from './identity.ts'
@@ -288,19 +288,6 @@ export interface StoreView {
   side(key: Uint8Array): Uint8Array | undefined
   /** Ends the read transaction. The view and its states must not be used afterwards. */
   release(): void
-}
-
-/**
- * The state keys that a block changed. An account is listed only if its own fields changed, not for its
- * slots.
- */
-export interface ChangedKeys {
-  /** Tagged hashed keys (rows/rows.ts) in ascending order. They may include slots of the cleared accounts. */
-  readonly keys: readonly Uint8Array[]
-  /** The hashes of the accounts whose storage the block cleared. */
-  readonly cleared: readonly Hash32[]
-  /** The plain keys of the block's delta, if its frame had them. */
-  readonly preimages?: DeltaPreimages | undefined
 }
 
 /** A block with its transactions decoded. */

@@ -49,7 +49,7 @@ const directory = files('directory', {
     const slices = { isOver: () => false, pause: async () => {} }
     const builder = await readSegment(sampleStore().store, { first: FIRST_NUMBER + 1, last: LAST }, slices)
     await catalog.put(
-      await putSealedSegment(builder.draft(1), builder.rows(), { ...catalog, slices }),
+      await putSealedSegment(builder.draft(1), builder.rows(), { repository: catalog.repository, slices }),
       'served',
     )
     await allowImport({ dataPath })

@@ -1,5 +1,5 @@
 /**
- * `npm run sim -- gossip`: the overlay's production machines in large worlds (docs/internals/gossip.md).
+ * `npm run sim -- gossip`: the overlay's production machines in large worlds (sim/gossip/README.md).
  *   --study NAME   graph, crash, trees, admission or knee
  *   --seeds N      of `graph`: N seeds from --seed on
  *   --json         a line of JSON for each row, in place of a table

@@ -1,4 +1,4 @@
-/** The simulation studies of docs/internals/gossip.md. Each returns the rows of its table. */
+/** The simulation studies of sim/gossip/README.md. Each returns the rows of its table. */
 import assert from 'node:assert/strict'
 import { createPrng } from '#base/lib/prng.ts'
 import { PEER_OPTIONS } from '#cluster/gossip/hyparview/messages.ts'

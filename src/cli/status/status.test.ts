@@ -109,7 +109,7 @@ test('renderStatus shows replica readiness and conditions as /ready reports them
   assert.match(text, /^m1 +witness +from 0 +from 3 +from 1 +none +dropped +reth\/v2$/m)
   assert.match(text, /^head +7 0xab, age 21 s$/m)
   assert.match(text, /^r1 +ready +7 +0 +– +20 s ago /m)
-  assert.match(text, /^r2 +not ready +7 +17 +0 s ago /m)
+  assert.match(text, /^r2 +not ready +7 +17 +– +0 s ago /m)
   assert.match(text, /^127\.0\.0\.1:24153 +down +– /m)
   assert.match(text, /^ {2}r1: the feed .*\(feed\/silent\): check /m)
   assert.match(text, /^ {2}r2: the disk is full.*\(store\/disk-low\): free disk space/m)

@@ -4,8 +4,7 @@
  *
  * Hashing takes a tenth of the time to apply a block. The module compiled from Rust hashes at 145 MB/s,
  * because its rounds loop over memory; this one reaches 330 MB/s (Node 24). The binary instructions are
- * emitted directly, because no available compiler produces faster code. With `hash-wasm` 4.13, writing blocks to a
- * trie costs 20 % more, and that package can be instantiated only asynchronously.
+ * emitted directly, because no available compiler produces faster code.
  *
  * Sources: the Keccak reference, version 3.0, chapter 1.2; WebAssembly core specification, chapter 5.
  */

@@ -66,7 +66,11 @@ export class Auditor {
 
       const slices = new TimeSlices(clock, signal)
       const from = Math.max(facts.chainFrom, facts.windowFrom)
-      const number = await firstDifference([own, segment], from, { ...this.#deps, ...catalog, slices })
+      const number = await firstDifference([own, segment], from, {
+        ...this.#deps,
+        repository: catalog.repository,
+        slices,
+      })
       if (number === undefined || (await hasRightRoot({ number, below: [] }, this.#deps, { signal }))) {
         copier.refuted.add(segment.index.hash)
         log.info('the own sealed history has passed the check', fields)

@@ -27,6 +27,7 @@ export type Stage = 'served' | 'imported' | 'suspect'
  */
 export type Flag = 'import' | 'import-if-unopposed' | 'checked' | 'doubt' | `disputed-${number}`
 
+/** The records and flags of one directory. Call `load` before its segments are listed. */
 export class Catalog {
   /** The directory's chunks. */
   readonly repository: Repository

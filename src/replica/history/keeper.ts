@@ -61,6 +61,7 @@ export interface KeeperDeps extends LocalHistoryDeps, Pick<RepairerDeps, 'takeDa
 
 type Step = (facts: StoreFacts, signal: AbortSignal) => Promise<boolean>
 
+/** Runs all tasks of the sealed history of one replica. */
 export class Keeper {
   readonly #settings: HistorySettings
   readonly #deps: KeeperDeps

@@ -48,6 +48,7 @@ export interface SourceDeps extends Omit<PeerRangesDeps<SegmentsResponse>, 'ask'
   readonly snapshots: Repository | undefined
 }
 
+/** One replica's access to its peers and to the snapshots. */
 export class Sources {
   readonly peers: PeerRanges<SegmentsResponse>
   readonly #deps: SourceDeps

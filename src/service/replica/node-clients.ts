@@ -13,7 +13,7 @@ import type { FeedSettings } from '#service/runtime/feed.ts'
 /** The size of the pooled buffers for the responses of masters. */
 const POOLED_BYTES_MAX = 4 * 1024 * 1024
 
-/** Returns the function that gives a master's client. It keeps one connection to each master that was used recently. */
+/** Returns the function that gives the JSON-RPC client of a master's node. It keeps one connection to each master that was used recently. */
 export function createNodeClients(
   options: FeedSettings & { readonly id: string },
   deps: Pick<DialDeps, 'clock' | 'peers'>,

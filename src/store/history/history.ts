@@ -12,7 +12,7 @@ import { assertStored } from '#base/lib/assert.ts'
 import type { ReadTx, WriteTx } from '#base/io/storage/key-value.ts'
 import { u32 } from '#store/codec/bytes.ts'
 import { PART_BYTES, partKey } from '#store/parts.ts'
-import type { ChangedKeys } from '#store/store-view.ts'
+import type { ChangedKeys } from '#store/changed-keys.ts'
 import { columnOf } from '#store/rows/delta-columns.ts'
 import { ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES, Tag } from '#store/rows/rows.ts'
 

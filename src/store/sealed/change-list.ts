@@ -12,7 +12,7 @@ import { wordKey } from '#ethereum/chain/codec/map-key.ts'
 import { HASH_BYTES } from '#store/base-state/entries.ts'
 import { ByteReader, ByteWriter } from '#store/codec/bytes.ts'
 import { cellsOf, columnOf } from '#store/rows/delta-columns.ts'
-import type { ChangedKeys } from '#store/store-view.ts'
+import type { ChangedKeys } from '#store/changed-keys.ts'
 import type { SegmentReader } from './segment-reader.ts'
 import { blockKey, Cleared, Kind, keyOfKind, padded, taggedOf, type Timeline } from './timeline.ts'
 

@@ -4,21 +4,12 @@
  */
 import type { ReadTx, WriteTx } from '#base/io/storage/key-value.ts'
 import { fromHex, fromUtf8, equalBytes, utf8 } from '#base/lib/bytes.ts'
-import type { Status } from '#store/meta.ts'
+import type { SealedStatus, Status } from '#store/meta.ts'
 import { getParts, replaceParts } from '#store/parts.ts'
 import { readBlockHash } from '#store/rows/chain-rows.ts'
 import { bottomOf, type Chain } from './segment.ts'
 
 const SEALED_KEY = utf8('sealed')
-
-/** The part of the record that every view needs, and that is therefore in the store's status. */
-export interface SealedStatus {
-  /** The oldest block whose state may be served from the segments, and their last block. */
-  readonly from: number
-  readonly to: number
-  /** Changes with the list of segments. */
-  readonly version: number
-}
 
 export interface SealedUpdate {
   /** The segments to serve, which may be none. */

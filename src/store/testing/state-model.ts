@@ -161,6 +161,7 @@ export async function runAgainstModel(subject: Subject, commands: readonly Comma
   return model.outcome()
 }
 
+/** The chain and its states, as a store must have them. */
 export class Model {
   readonly builder = createChainBuilder({ number: FIRST_NUMBER, stateRoot: new StateRootBuilder().root() })
   /** The state after every block that was built, by the block's hash. */

@@ -1,6 +1,6 @@
 /** A cluster of separate processes beside one node, whose replicas a test adds and removes. */
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { GethNode } from '#test/e2e/geth/node.ts'
@@ -128,13 +128,6 @@ export class HistoryCluster {
   }
 
   async stop(): Promise<void> {
-    if (process.env['DUMP'])
-      writeFileSync(
-        process.env['DUMP'],
-        [...this.others, ...[...this.replicas.values()].map((r) => r.process)]
-          .map((p) => p.log)
-          .join('\n-----\n'),
-      ) // DUMP
     await Promise.all(this.replicas.values().map(({ process }) => process.stop()))
     await Promise.all(this.others.map((process) => process.stop()))
   }

@@ -113,8 +113,10 @@ test(
     )
     await cluster.run('snapshot', 'verify', ...storage)
 
-    // The window dates from release 0.4.0, so the import waits for the operator.
-    assert.doesNotMatch(replica.process.log, /importing state history/)
+    // The window dates from release 0.4.0, so the import waits for the operator, even on a new replica.
+    const added = await cluster.addReplica('r2', '--state-history', 'all')
+    await added.process.waitForLog(/drover state import history gets it/)
+    for (const { process } of [replica, added]) assert.doesNotMatch(process.log, /importing state history/)
     await cluster.run('state', 'import', '--datadir', replica.dir, 'history')
     await cluster.untilStateFrom(0, replica.url)
     await assertHistory(0)

@@ -5,7 +5,7 @@
  * time.
  *
  * If both share the same slots, scans fill them as the network grows. Rejected members then scan again, and
- * syncs stop everywhere (see the plot in docs/internals/gossip.md). Scans therefore have their own slots, are
+ * syncs stop everywhere (see the plot in sim/gossip/README.md). Scans therefore have their own slots, are
  * limited in rate and fan-out, and their results are reused.
  */
 import type { Prng } from '#base/lib/prng.ts'

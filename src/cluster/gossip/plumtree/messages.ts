@@ -90,7 +90,7 @@ export interface TreeOptions {
   readonly missingMax: number
 }
 
-/** The default options, with one tree for each origin (docs/decisions/0020). */
+/** The default options, with one tree for each origin (sim/gossip/README.md). */
 export const TREE_OPTIONS: TreeOptions = {
   rule: (self, incoming) => incoming ?? self,
   treesMax: 2_048,

@@ -26,6 +26,7 @@ export interface MissingState {
 /** The offset of the code hash in an account's record, after the nonce and the balance. */
 const CODE_HASH_AT = 40
 
+/** A view that records the keys which the one below it lacks, and lets execution go on without them. */
 export class SpeculativeState implements StateView {
   readonly hasStorage?: NonNullable<StateView['hasStorage']>
   readonly slotKeys?: NonNullable<StateView['slotKeys']>

@@ -317,7 +317,10 @@ export class Importer {
     withView(store, (view) => addAncestors(builder, view, number + 1))
     const slices = new TimeSlices(clock, signal)
     await catalog.put(
-      await putSealedSegment(builder.draft(NO_GENERATION), builder.rows(), { ...catalog, slices }),
+      await putSealedSegment(builder.draft(NO_GENERATION), builder.rows(), {
+        repository: catalog.repository,
+        slices,
+      }),
       'imported',
     )
 

@@ -21,7 +21,7 @@ import {
 } from '#ethereum/rpc/subscriptions/state-changes/change.ts'
 import { slotsOf } from '#store/preimages.ts'
 import { ACCOUNT_KEY_BYTES, decodeAccount, decodeSlot, Tag } from '#store/rows/rows.ts'
-import type { ChangedKeys } from '#store/store-view.ts'
+import type { ChangedKeys } from '#store/changed-keys.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { notSynced, type RpcContext, viewAt } from '#replica/rpc/view/rpc-context.ts'
 

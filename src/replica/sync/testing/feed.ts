@@ -20,6 +20,7 @@ export const stored: Compressor = {
 export const word = (n: number): Uint8Array => Uint8Array.from({ length: 32 }, (_, i) => (i === 31 ? n : 0))
 export const address = (n: number): Uint8Array => new Uint8Array(20).fill(n)
 
+/** A feed in memory, and the builder of its blocks. */
 export class Feed {
   readonly log = createMemoryRecordLog()
   readonly chain: ChainBuilder

@@ -45,7 +45,7 @@ import { type GivenRetention, recordedShortage, settleRetention } from '#service
 import { createThreadPeers } from '#service/runtime/threads/thread-peers.ts'
 import { runThread } from '#service/runtime/threads/worker-entry.ts'
 import { lowerOwnPriority } from '#base/io/node/thread/priority.ts'
-import { serveKeeper } from './history.ts'
+import { serveKeeper } from '#service/replica/keeper-channel.ts'
 import { openBaseSources, startTrieBuilder } from './trie.ts'
 import { usesSnapshots } from '#service/snapshot/locations.ts'
 import { startSnapshotSync } from '#service/snapshot/replica.ts'

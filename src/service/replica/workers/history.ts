@@ -8,17 +8,15 @@ import { freeDiskBytes } from '#base/io/node/disk/free-space.ts'
 import { createMailbox } from '#base/io/node/thread/mailbox.ts'
 import { floorOf } from '#base/io/storage/disk-floor.ts'
 import { orAborted } from '#base/lib/abort.ts'
-import type { Horizon } from '#base/lib/options.ts'
 import type { Scope } from '#base/lib/scope.ts'
 import type { StateHandlers } from '#cluster/link/codec/state-sync.ts'
 import { openDirectoryFiles } from '#cluster/snapshot/storage/directory.ts'
 import { Catalog } from '#replica/history/catalog.ts'
 import { Keeper, type KeeperDeps, SEGMENT_BLOCKS } from '#replica/history/keeper.ts'
-import { type Publication, writePublication } from '#replica/history/local-history.ts'
 import { NO_SEGMENTS, Sources, sealedObjectHandlers } from '#replica/history/sources.ts'
 import type { CallDeps } from '#replica/state-sync/sources.ts'
 import { notReady } from '#replica/state-sync/store-reads.ts'
-import type { Applier } from '#replica/sync/follow/applier.ts'
+import type { ApplierMethods } from '#service/replica/keeper-channel.ts'
 import { createNodeClients } from '#service/replica/node-clients.ts'
 import { isDefaultStateWindow } from '#service/retention/retention.ts'
 import { genesisSource } from '#service/runtime/genesis-file.ts'
@@ -29,37 +27,12 @@ import {
   reportSealedDamage,
   sealedPath,
 } from '#service/snapshot/sealed-history.ts'
-import type { RpcThreads } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
 import { storedConfig } from '#store/stored-config.ts'
 import type { ApplierThreadData } from './applier.ts'
 import type { Exchange } from './block-source.ts'
 
 const POLL_INTERVAL_MS = 50
-
-/** What the applier does for the keeper. */
-interface ApplierMethods {
-  /** Returns the state history window, which the applier settles when it opens the store. */
-  window(): Horizon
-  publish(publication: Publication): boolean
-}
-
-/** Serves the keeper in the applier's thread. */
-export function serveKeeper(
-  port: MessagePort,
-  { window, commit, rpcThreads }: { window: Horizon; commit: Applier['tryCommit']; rpcThreads: RpcThreads },
-): void {
-  new Channel<ApplierMethods>(createMailbox(port)).serve({
-    window: () => window,
-    publish(publication) {
-      if (!commit((writer) => writePublication(writer, publication))) return false
-
-      // Notify the RPC threads although no head has moved, so that the gateways learn the new range.
-      rpcThreads.post({ kind: 'moved' })
-      return true
-    },
-  })
-}
 
 interface Deps extends CallDeps, Exchange, Pick<KeeperDeps, 'sharedStatus' | 'log' | 'meter' | 'condition'> {
   readonly historyPort: MessagePort | undefined

@@ -102,7 +102,10 @@ export class HistoryReplica {
       }
 
     const slices = { isOver: () => false, pause: async () => {} }
-    await catalog.put(await putSealedSegment(oldest, [rows], { ...catalog, slices }), 'served')
+    await catalog.put(
+      await putSealedSegment(oldest, [rows], { repository: catalog.repository, slices }),
+      'served',
+    )
     await catalog.remove(oldest)
   }
 
