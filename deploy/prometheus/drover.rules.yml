@@ -414,7 +414,7 @@ groups:
             {{- if eq $labels.code "backfill/stalled" }}See the replica's log for the reason; it retries automatically.{{ end }}
             {{- if eq $labels.code "history/single-copy" }}Replace no replica until this one has copied it; after an upgrade from 0.4.0, run drover feed upgrade; if copying fails, see the replica's log.{{ end }}
             {{- if eq $labels.code "history/damaged" }}See the replica's log; start a replica or name a snapshot that has it, or delete the directory history and import it again.{{ end }}
-            {{- if eq $labels.code "history/import-stopped" }}See the replica's log for the reason; free disk space or add a master with another archive node, and run drover state import history.{{ end }}
+            {{- if eq $labels.code "history/import-stopped" }}See the replica's log for the reason; it goes on once the disk has room and an archive node responds. After wrong changes, add a master with another archive node, and run drover state import history.{{ end }}
             {{- if eq $labels.code "snapshot/unreadable" }}See the log for the reason; check the bucket or directory, its credentials, and the network.{{ end }}
             {{- if eq $labels.code "replica/no-join-point" }}See the log for the reason; start a complete replica, or name one with --state-from.{{ end }}
             {{- if eq $labels.code "master/local-store" }}See the master's log for the reason; it retries automatically. To run without a local store, pass --local-proving off.{{ end }}

@@ -89,7 +89,7 @@ export const registry: Registry = [
   },
   {
     name: 'state import',
-    summary: 'Give a replica the full state from a verified dump',
+    summary: 'Give a replica the full state from a dump, or old state',
     load: async () => (await import('./replica/state-import.ts')).stateImportCommand,
   },
   {

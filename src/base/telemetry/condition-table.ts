@@ -111,7 +111,7 @@ export const CONDITIONS = {
     message: 'the import of old state history has stopped: what has been verified is kept',
     resolved: 'the import of old state history is no longer stopped',
     remedy:
-      "see the replica's log for the reason; free disk space or add a master with another archive node, and run drover state import history",
+      "see the replica's log for the reason; it goes on once the disk has room and an archive node responds. After wrong changes, add a master with another archive node, and run drover state import history",
     ready: 'ready',
     level: 'warn',
   },

@@ -14,8 +14,9 @@ import { stateSyncOptions } from '#replica/state-sync/options.ts'
 /** A node that has the state of no more blocks than this is no archive. reth's pruned mode keeps 10,064. */
 const PRUNED_BLOCKS_MAX = 10_064
 const TIMED_BLOCKS = 4
-/** A replica needs about as long for a block as the node does: it executes or decodes it, and checks each key. */
-const REPLICA_FACTOR = 2
+/** A replica fetches a block, executes or decodes it, and checks each key. That takes several rounds of requests. */
+const REPLICA_FACTOR = 3
+const ROUNDS_MS = 50
 
 /** Returns the finding on importing history, or none if the node keeps only recent state. */
 export async function checkHistoryImport(
@@ -49,7 +50,7 @@ export async function checkHistoryImport(
   }
 
   const dutyCycle = Number(stateSyncOptions.syncDutyCyclePercent.default)
-  const blockMs = (REPLICA_FACTOR * (clock.nowMs() - startMs)) / TIMED_BLOCKS
+  const blockMs = ROUNDS_MS + (REPLICA_FACTOR * (clock.nowMs() - startMs)) / TIMED_BLOCKS
   const time = formatDuration(Math.ceil((blockMs * (head - oldest) * 100) / dutyCycle))
   const bytes = await estimateImport(call, oldest, head)
   const text =

@@ -41,7 +41,8 @@ const COLUMNS = [
   'block',
   'position',
   'layers',
-  'history',
+  'old blocks',
+  'state from',
   'checked',
   'restores',
 ]
@@ -87,6 +88,7 @@ function rowOf(snapshot: ListedSnapshot): string[] {
     formatSize(snapshot.bytes),
     ...[snapshot.generation, snapshot.block.number, snapshot.position, snapshot.layers].map(String),
     history.blocks === 0 ? 'none' : `${history.blocks} blocks from ${history.from}`,
+    String(snapshot.stateFrom),
     snapshot.isChecked ? 'yes' : `${formatDuration(Date.now() - snapshot.checkedAtMs)} ago`,
     rejectionReason ? `nothing: ${rejectionReason}` : restores,
   ]

@@ -40,8 +40,8 @@ export function mayHaveMore(
   if (link.group === lacking.group || feedOf(link.member) !== feedOf(lacking.member)) return false
   if (!covers(own.holds, part)) return true
 
-  // A replica may lack old state that its status claims: its trie's history is shorter, a chunk is damaged, or it has
-  // just withdrawn a segment.
+  // A replica may lack what its status claims: it has copied that since it replied, its trie's history is shorter, or a
+  // chunk is damaged.
   const isClaimedByBoth = (number: number): boolean =>
     other.isWhole && Math.max(own.historyFrom, other.historyFrom) <= number
 
@@ -59,7 +59,9 @@ export function mayHaveMore(
 
   // Ignore the block of a fee history, because that is the newest block that it reads, and not the oldest.
   const block = method === 'eth_feeHistory' ? undefined : need.blocks[0]?.number
-  if (reason === 'old_state' && block !== undefined && isClaimedByBoth(block)) return true
+  const lackedState = reason === 'old_state' || reason === 'missing_state' || (reason === 'old_block' && part === 'state')
+  if (block !== undefined && lackedState && isClaimedByBoth(block)) return true
+  if (block !== undefined && reason === 'old_block' && Math.max(own.chainFrom, other.chainFrom) <= block) return true
 
   // For the lookup of a transaction, ignore a difference of a few blocks. A replica whose last status is a
   // block old seems to have one block more, so each poll for a receipt could otherwise visit every such

@@ -39,6 +39,8 @@ export class Copier {
   readonly refuted = new Set<string>()
 
   readonly #window: Horizon
+  /** The default window has no history from before the feed, unless an operator has asked for that. */
+  readonly #isDefaultWindow: boolean
   readonly #deps: CopierDeps
   #survey: Survey | undefined
   #surveyedMs = Number.NEGATIVE_INFINITY
@@ -46,8 +48,12 @@ export class Copier {
   #completeMs: number
   #failingSinceMs: number | undefined
 
-  constructor({ window }: { readonly window: Horizon }, deps: CopierDeps) {
+  constructor(
+    { window, isDefaultWindow }: { readonly window: Horizon; readonly isDefaultWindow: boolean },
+    deps: CopierDeps,
+  ) {
     this.#window = window
+    this.#isDefaultWindow = isDefaultWindow
     this.#deps = deps
     this.#completeMs = deps.clock.nowMs()
   }
@@ -70,7 +76,8 @@ export class Copier {
   async surveyIfDue(facts: StoreFacts, { isUrgent }: { readonly isUrgent: boolean }): Promise<void> {
     const { local, sources, clock } = this.#deps
     const wantsOlder = facts.isUpgraded && local.bottom(facts) > facts.wantedFrom && local.hasRoomFor(0)
-    const isBusy = isUrgent || this.#survey?.isImporting || (wantsOlder && this.isPromised(facts))
+    const isBusy =
+      isUrgent || this.#survey?.isImporting || (wantsOlder && (this.#isWaiting() || this.isPromised(facts)))
     if (this.#survey && clock.nowMs() - this.#surveyedMs < SURVEY_MS[isBusy ? 'busy' : 'idle']) return
 
     // A peer seals whole ranges by itself. Ask it to seal the part of a range that this replica cannot.
@@ -92,10 +99,10 @@ export class Copier {
 
   /**
    * Returns the only source of the oldest history that the replica lacks, or undefined if there is no such history.
-   * Returns `unknown` if it has missed a part of the feed, and not every peer has said what it has.
+   * Returns `unknown` if it may lack history, and not every peer has said what it has.
    */
   soleHolder(facts: StoreFacts): Offer | 'unknown' | undefined {
-    const { local, clock } = this.#deps
+    const { local } = this.#deps
     const isFull = !local.hasRoomFor(this.#candidates(facts)[0]?.segment.bytes ?? 0)
     const wantedFrom = isFull ? Math.max(facts.wantedFrom, local.bottom(facts)) : facts.wantedFrom
 
@@ -103,11 +110,14 @@ export class Copier {
     if (this.#survey?.isComplete === false && !facts.isUpgraded) return undefined
     const holder = soleHolder(this.offers ?? [], { ...facts, wantedFrom })
 
-    const isWaiting =
-      this.#survey === undefined ||
-      (!this.#survey.isComplete && clock.nowMs() - this.#completeMs < SILENCE_MS_MAX)
-    const mayLack = facts.servedFrom > Math.max(wantedFrom, facts.feedStart) + 1
-    return holder ?? (isWaiting && mayLack ? 'unknown' : undefined)
+    const mayLack = facts.servedFrom > Math.max(wantedFrom, this.#isDefaultWindow ? facts.feedStart : 0) + 1
+    return holder ?? (this.#isWaiting() && mayLack ? 'unknown' : undefined)
+  }
+
+  /** Reports whether a peer has yet to answer, and has not been silent for long. */
+  #isWaiting(): boolean {
+    const silentMs = this.#deps.clock.nowMs() - this.#completeMs
+    return this.#survey === undefined || (!this.#survey.isComplete && silentMs < SILENCE_MS_MAX)
   }
 
   /** Reports whether a source has all blocks of a segment, but in other segments. */

@@ -77,7 +77,8 @@ export async function allowHistoryImport(values: Values): Promise<void> {
   openReplicaStore(values, scope)
   await allowImport(values)
   printLine(
-    'this replica may now import the state history that its window lacks: drover status shows the progress',
+    `the replica in ${values.dataPath} may now import state history, even with the default window. It begins if that window ` +
+      'lacks history which an archive node has: drover doctor estimates the cost, and drover status shows the progress',
   )
 }
 
@@ -87,6 +88,11 @@ export async function importState(directory: string, values: Values): Promise<vo
   await using scope = openScope('state import')
 
   const store = openReplicaStore(values, scope)
+  if (!existsSync(directory))
+    throw new Fault(
+      'options/invalid',
+      `${directory} does not exist: name the directory of a dump, or write history to import old state`,
+    )
   if (loadedShare(store) === 1) return printLine('nothing to import: this replica already has the full state')
 
   const { dump, origin } = await openDump(directory, scope)

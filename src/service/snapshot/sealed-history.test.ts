@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { silent } from '#base/io/logger.ts'
 import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
-import { putSealedSegment, rowsOfSegment } from '#cluster/snapshot/repository/history.ts'
+import { putSealedSegment } from '#cluster/snapshot/repository/history.ts'
 import { Catalog } from '#replica/history/catalog.ts'
 import { generationPath } from '#service/options/datadir.ts'
 import { SegmentBuilder } from '#store/sealed/segment-builder.ts'
@@ -36,7 +36,8 @@ test("a new generation takes over the previous one's segments as suspect, and ga
 
   const second = await catalogIn(dataPath)
   assert.deepEqual(second.at('suspect'), [segment])
-  assert.equal((await Array.fromAsync(rowsOfSegment(segment, second.repository))).flat().length, 1)
+  const blobs = await second.blobsOf(segment)
+  assert.deepEqual(blobs.map(await second.repository.inventory()), [true, true])
   assert.equal(await second.flagSetAtMs('import-if-unopposed'), undefined)
   assert.deepEqual((await catalogIn(dir.path)).at('served'), [segment])
 })

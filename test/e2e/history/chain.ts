@@ -39,7 +39,8 @@ export interface ChainOptions {
   readonly nodes: readonly Partial<Pick<NodeSettings, 'scheme' | 'kind' | 'args'>>[]
   /** The number of the first block after Shanghai, which has all forks up to Osaka. */
   readonly cancunAt: number
-  readonly config?: Json
+  /** Adds a fork that geth ignores and reth reports, so that a master beside reth has no rules. */
+  readonly hasUnknownFork?: boolean
   /** Whether destroyed contracts are created again. */
   readonly recreates?: boolean
   readonly holders?: number
@@ -52,9 +53,11 @@ export class HistoryChain {
   readonly blocks: BuiltBlock[] = []
   readonly builder: ChainBuilder
   pools: readonly Hex[] = []
+  /** The share of new blocks that change a delegation. */
+  delegationChance = 0.1
 
   readonly #owner = new Wallet('vault owner')
-  readonly #delegator = new Wallet('delegator')
+  readonly delegator = new Wallet('delegator')
   readonly #prng = createPrng('history')
   readonly #alive = new Set<number>()
   #withdrawals = 0
@@ -75,7 +78,7 @@ export class HistoryChain {
     const artifacts = await fetchArtifacts(join(dir, 'packages'))
 
     const alloc: Alloc = {
-      ...fund(chain.#owner, chain.#delegator),
+      ...fund(chain.#owner, chain.delegator),
       [FACTORY.address]: { balance: '0x0', code: FACTORY.code },
     }
     // A path archive indexes its history only if its head is less than six hours old.
@@ -84,8 +87,10 @@ export class HistoryChain {
       timestamp: toHex(Math.floor(Date.now() / 1_000) - 5 * 3_600),
     }
     net.cancunTime = options.cancunAt === 0 ? 0 : Number(genesis['timestamp']) + 12 * options.cancunAt
-    const times = ['cancun', 'prague', 'osaka'].map((fork) => [`${fork}Time`, net.cancunTime])
-    genesis['config'] = { ...(genesis['config'] as Json), ...Object.fromEntries(times), ...options.config }
+    const times = ['cancun', 'prague', 'osaka', ...(options.hasUnknownFork ? ['mystery'] : [])].map(
+      (fork) => [`${fork}Time`, net.cancunTime],
+    )
+    genesis['config'] = { ...(genesis['config'] as Json), ...Object.fromEntries(times) }
     await writeGenesis(net.genesisFile, { world: builder.world, artifacts }, genesis)
 
     for (const node of options.nodes) await net.addNode(node)
@@ -131,7 +136,7 @@ export class HistoryChain {
     const account = prng.pick([
       holder(below(prng, 2 * this.builder.world.holders)),
       prng.pick(world.traders),
-      this.#delegator.address,
+      this.delegator.address,
       vault,
     ])
     const swap = quote(world, { route: route(prng), amount: amount(prng, 1, 8_000) })
@@ -140,7 +145,7 @@ export class HistoryChain {
     const reads: Read[] = [
       ['eth_getBalance', [account, at]],
       ['eth_getTransactionCount', [account, at]],
-      ['eth_getCode', [prng.pick([vault, this.#delegator.address]), at]],
+      ['eth_getCode', [prng.pick([vault, this.delegator.address]), at]],
       ['eth_getStorageAt', [vault, toHex(1 + below(prng, 5)), at]],
       ['eth_getStorageAt', [vault, toHex(1 + below(prng, 2)), at]],
       ['eth_getStorageAt', [prng.pick(this.pools), toHex(below(prng, 5)), at]],
@@ -183,11 +188,11 @@ export class HistoryChain {
   /** Now and then delegates an account to another contract, or clears its delegation. */
   async #changeDelegation(): Promise<Hex[]> {
     const prng = this.#prng
-    if (!prng.chance(0.1)) return []
+    if (!prng.chance(this.delegationChance)) return []
 
     const target = prng.chance(0.3) ? (`0x${'00'.repeat(20)}` as const) : holder(1_000 + this.head)
-    const authorizationList = [await this.#delegator.authorize(target)]
-    this.#delegator.nonce++
+    const authorizationList = [await this.delegator.authorize(target)]
+    this.delegator.nonce++
     return [
       await this.#owner.sign({ type: 'eip7702', to: this.#owner.address, authorizationList, gas: 100_000n }),
     ]

@@ -3,21 +3,19 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createPrng } from '#base/lib/prng.ts'
 import { below } from '#test/bench/workload/world.ts'
-import { FEE_RECIPIENT } from '#test/e2e/geth/devnet.ts'
+import { FEE_RECIPIENT, toHex } from '#test/e2e/geth/devnet.ts'
 import { startProxy } from '#test/e2e/geth/dishonest/proxy.ts'
 import type { GethNode } from '#test/e2e/geth/node.ts'
 import { result, resultsOf, rpcCall } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { sized } from '#test/support/size.ts'
-import { type HistoryChain, PATH_ARCHIVE } from './chain.ts'
+import { type HistoryChain, PATH_ARCHIVE, type Read } from './chain.ts'
 import { assertResults, openHistory, stateFrom, syncFrom } from './cluster.ts'
 
 const BLOCKS = sized(300, 2_000)
 const READS = sized(1_500, 20_000)
 const ALL = ['--state-history', 'all']
 const WITH_PEERS = { args: ['--maxpeers', '5'] }
-/** geth ignores this fork, and reth reports it, so that a master has no rules. */
-const UNKNOWN_FORK = { mysteryTime: 0 }
 
 function drawReads(chain: HistoryChain, kinds: 'reads' | 'all') {
   const prng = createPrng('reads')
@@ -41,6 +39,10 @@ test(
 
     // The default window starts no import, so the second replica is the one that does.
     await cluster.start(node.http)
+    // Replace code before any replica has the state.
+    chain.delegationChance = 1
+    await chain.grow(6)
+    chain.delegationChance = 0.1
     const first = await cluster.addReplica('r1', ...(await syncFrom(node)))
     await chain.grow(8)
     await first.process.waitForLog(/state sync complete/)
@@ -57,7 +59,17 @@ test(
     await cluster.untilStateFrom(0, first.url)
     assert.doesNotMatch(first.process.log, /importing state history/)
 
-    const reads = drawReads(chain, 'all')
+    // Let the blocks with that code be sealed, and leave the store.
+    await chain.grow(256 + 8 - (attachedAt % 128), 0)
+    const codes = Array.from(
+      { length: 30 },
+      (_, i): Read => ['eth_getCode', [chain.delegator.address, toHex(attachedAt - 15 + i)]],
+    )
+    await cluster.until('the replaced code', () =>
+      resultsOf(cluster.replicas.get('r2')?.url ?? '', codes).then(() => true),
+    )
+
+    const reads = [...codes, ...drawReads(chain, 'all')]
     const expected = await resultsOf(node.http, reads, 50)
     await node.stop()
     await assertResults(cluster.url, reads, expected)
@@ -72,7 +84,7 @@ test(
     const reth = { kind: 'reth', args: ['--http.api', 'eth,net,web3,debug,admin,reth'] } as const
     const { chain, cluster, node } = await openHistory(t, {
       nodes: [WITH_PEERS, reth],
-      config: UNKNOWN_FORK,
+      hasUnknownFork: true,
       cancunAt: BLOCKS / 2,
       blocks: BLOCKS,
     })
@@ -83,6 +95,7 @@ test(
 
     // Take storage from geth, because reth 2.12 still returns the slots of a contract that it saw destroyed.
     const reads = drawReads(chain, 'reads')
+    assert.match(await cluster.status(), /without (trusted )?rules/)
     const [ofGeth, ofReth] = await Promise.all(chain.net.nodes.map(({ http }) => resultsOf(http, reads, 50)))
     const expected = reads.map(([method], i) => (method === 'eth_getStorageAt' ? ofGeth : ofReth)?.[i])
     await node.stop()
@@ -90,7 +103,7 @@ test(
 
     // No rules are known for this chain, so a call still needs the node.
     const { error } = await rpcCall(cluster.url, 'eth_call', [{ data: '0x00' }, '0x64'])
-    assert.ok(error !== undefined)
+    assert.match(error?.message ?? '', /no trusted rules|node/)
   },
 )
 
@@ -111,7 +124,7 @@ for (const [what, lie] of Object.entries(LIES))
       const reth = { kind: 'reth', args: ['--http.api', 'eth,net,web3,debug,admin,reth'] } as const
       const { chain, cluster, node } = await openHistory(t, {
         nodes: [WITH_PEERS, reth],
-        config: UNKNOWN_FORK,
+        hasUnknownFork: true,
         cancunAt: 0,
         blocks: 60,
       })

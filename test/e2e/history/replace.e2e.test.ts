@@ -80,7 +80,7 @@ for (const source of ['snapshots', 'peers alone'])
           await assertResults(cluster.url, reads, await resultsOf(archive.http, reads))
           assert.ok((await stateFrom(cluster.url)) <= oldest + 1)
         }
-      })()
+      })().catch((error) => cluster.fail(error))
 
       const replace = async (i: number): Promise<void> => {
         const { dir } = cluster.replicas.get(`r${i}`) as HistoryReplica

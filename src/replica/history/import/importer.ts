@@ -32,7 +32,8 @@ import { ANCESTOR_HASHES } from '#store/sealed/segment-builder.ts'
 import { withView } from '#store/store.ts'
 import { estimateImport } from './estimate.ts'
 import { executeOldBlock } from './execute-old-block.ts'
-import { listStorage, oldestState } from './node-state.ts'
+import { MissingCode } from './missing-code.ts'
+import { listStorage, type Nodes, oldestState } from './node-state.ts'
 import { fetchOldOutcome } from './old-outcome.ts'
 import { completeRows, FIRST_LATE_KEY, type ImportedBlock, OlderSegment } from './older-segment.ts'
 
@@ -42,6 +43,8 @@ const RETRY_MS = 600_000
 const SHORT_RETRY_MS = 5_000
 /** The fewest imported segments between two root checks. */
 const CHECKED_SEGMENTS_MIN = 8
+/** How long the nodes may fail before the import counts as stopped. */
+const TROUBLE_MS_MAX = 120_000
 const LOG_EVERY_MS = 30_000
 /** Blocks are fetched this far ahead of the import at least, and twice as far at most. */
 const BLOCKS_AHEAD = 16_384
@@ -61,12 +64,7 @@ interface Pause {
 }
 
 export interface ImporterDeps extends OldStateDeps {
-  readonly nodes: {
-    /** Lists the masters' addresses. */
-    readonly masters: () => readonly string[]
-    readonly clientOf: (master: string) => CallClient
-    readonly config: Pick<ChainConfig, 'rulesAt'>
-  }
+  readonly nodes: Nodes & { readonly config: Pick<ChainConfig, 'rulesAt'> }
   readonly catalog: Catalog
   readonly copier: Pick<Copier, 'offers' | 'isPromised'>
   readonly sources: Pick<Sources, 'peers'>
@@ -101,6 +99,7 @@ export class Importer {
 
   readonly #settings: ImportSettings
   readonly #deps: ImporterDeps
+  readonly #codes: MissingCode
   #plan: Plan | undefined
   #resumeMs = Number.NEGATIVE_INFINITY
   /** The masters whose nodes have supplied wrong changes, which are tried last. */
@@ -110,10 +109,16 @@ export class Importer {
   /** The block at which the state root was last found to lack destroyed slots. */
   #inconclusiveAt: number | undefined
   #hasAskedForPermission = false
+  /** Since when no node has supplied a block of an import that had begun. */
+  #troubleSinceMs: number | undefined
 
   constructor(settings: ImportSettings, deps: ImporterDeps) {
     this.#settings = settings
     this.#deps = deps
+    this.#codes = new MissingCode({
+      ...deps,
+      isAllowed: async () => (await this.#permission()) !== undefined,
+    })
   }
 
   /** Reports whether the window would start an import if the operator allowed it. */
@@ -125,6 +130,7 @@ export class Importer {
   async step(facts: StoreFacts, signal: AbortSignal): Promise<boolean> {
     const { local, copier, sources, clock } = this.#deps
     const served = local.bottom(facts)
+    if (await this.#codes.step(facts, signal)) return true
     if (served <= facts.wantedFrom) return this.#finish({ retryMs: 0 })
     if (clock.nowMs() < this.#resumeMs || !facts.isVerified || copier.isPromised(facts)) return false
     if (!(await this.#isAllowed())) return this.#finish({ retryMs: SHORT_RETRY_MS, reason: this.#failure })
@@ -137,11 +143,10 @@ export class Importer {
         throw error
       if (error.code === 'history/unproven') return this.#distrust(error)
 
-      // Keep what has been imported, and go on with whichever node answers.
-      const hasBegun = this.#plan !== undefined
-      this.#interrupt({ retryMs: SHORT_RETRY_MS, reason: hasBegun ? error.message : undefined })
-      if (hasBegun) return false
-      throw error
+      // Keep what has been imported, and go on with whichever node answers. A restart of a master is no failure.
+      if (this.#plan !== undefined) this.#troubleSinceMs ??= clock.nowMs()
+      const hasLasted = clock.nowMs() - (this.#troubleSinceMs ?? Number.POSITIVE_INFINITY) >= TROUBLE_MS_MAX
+      return this.#interrupt({ retryMs: SHORT_RETRY_MS, reason: hasLasted ? error.message : undefined })
     }
   }
 
@@ -207,13 +212,15 @@ export class Importer {
       return this.#finish({ retryMs: RETRY_MS })
     }
 
-    this.#showProgress(plan, { done: facts.feedStart - bottom, left: bottom - oldest })
+    const onBlock = (reached: number): void =>
+      this.#showProgress(plan, { done: facts.feedStart - reached, left: reached - oldest })
+    onBlock(bottom)
     const ahead = (Math.floor(bottom / BLOCKS_AHEAD) - 1) * BLOCKS_AHEAD
     this.blocksFrom = Math.max(0, ahead, plan.oldest + 1 - ANCESTOR_HASHES)
 
     const first = Math.max(oldest + 1, bottom - (bottom % this.#settings.segmentBlocks))
     if (facts.chainFrom > Math.max(0, first - ANCESTOR_HASHES)) return false
-    await this.#importSegment({ first, last: bottom }, { plan, staged }, signal)
+    await this.#importSegment({ first, last: bottom }, { plan, staged, onBlock }, signal)
     return true
   }
 
@@ -274,13 +281,12 @@ export class Importer {
   /** Imports the blocks from `last` down to `first`, or as far as the node has their state, within the duty cycle. */
   async #importSegment(
     { first, last }: { readonly first: number; readonly last: number },
-    { plan, staged }: { readonly plan: Plan; readonly staged: Chain },
+    { plan, staged, onBlock }: { plan: Plan; staged: Chain; onBlock: (bottom: number) => void },
     signal: AbortSignal,
   ): Promise<void> {
     const { store, catalog, nodes, conditions, clock } = this.#deps
     const call = nodes.clientOf(plan.master)
     const segment = new OlderSegment()
-    const startMs = clock.nowMs()
 
     const add = async (number: number, start: 'trace' | 'reads'): Promise<void> => {
       const block = await this.#fetchBlock(number, { call, start })
@@ -294,6 +300,7 @@ export class Importer {
     }
 
     let number = last
+    let interruption: unknown
     for (; number >= first && !segment.builder.isFull(); number--) {
       const blockStartMs = clock.nowMs()
       try {
@@ -303,13 +310,17 @@ export class Importer {
       } catch (error) {
         // End above a block that cannot be proven, so that the newer ones are still checked and served.
         if (faultCode(error) === 'history/unproven') plan.failure = error as Fault
-        else if (faultCode(error) !== 'backfill/pruned') throw error
-        plan.oldest = number
+        if (plan.failure !== undefined || faultCode(error) === 'backfill/pruned') plan.oldest = number
+        else if (error instanceof Fault && number < last) interruption = error
+        else throw error
         break
       }
 
-      this.progress++
       await clock.sleep(pauseAfter(clock.nowMs() - blockStartMs, this.#settings.loadPercent), signal)
+      const blockMs = clock.nowMs() - blockStartMs
+      plan.blockMs = plan.blockMs === 0 ? blockMs : 0.98 * plan.blockMs + 0.02 * blockMs
+      this.progress++
+      onBlock(number - 1)
     }
     if (number === last) return
 
@@ -324,10 +335,10 @@ export class Importer {
       'imported',
     )
 
-    const blockMs = (clock.nowMs() - startMs) / (last - number)
-    plan.blockMs = plan.blockMs === 0 ? blockMs : 0.9 * plan.blockMs + 0.1 * blockMs
     this.#failure = undefined
+    this.#troubleSinceMs = undefined
     conditions.set('history/import-stopped', false)
+    if (interruption !== undefined) throw interruption
   }
 
   /** @throws Fault backfill/pruned at the oldest block that this node can supply, and history/unproven, backfill/* */

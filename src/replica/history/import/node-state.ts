@@ -13,6 +13,13 @@ const RANGE_SLOTS = 256
 /** The most slots of a destroyed account that are listed. They are held in memory. */
 const LISTED_SLOTS_MAX = 1_000_000
 
+/** The masters, through which a replica calls their nodes. */
+export interface Nodes {
+  /** Lists the masters' addresses. */
+  readonly masters: () => readonly string[]
+  readonly clientOf: (master: string) => CallClient
+}
+
 /**
  * Returns a call's result.
  *
