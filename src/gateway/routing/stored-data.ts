@@ -59,9 +59,11 @@ export function mayHaveMore(
 
   // Ignore the block of a fee history, because that is the newest block that it reads, and not the oldest.
   const block = method === 'eth_feeHistory' ? undefined : need.blocks[0]?.number
-  const lackedState = reason === 'old_state' || reason === 'missing_state' || (reason === 'old_block' && part === 'state')
+  const lackedState =
+    reason === 'old_state' || reason === 'missing_state' || (reason === 'old_block' && part === 'state')
   if (block !== undefined && lackedState && isClaimedByBoth(block)) return true
-  if (block !== undefined && reason === 'old_block' && Math.max(own.chainFrom, other.chainFrom) <= block) return true
+  if (block !== undefined && reason === 'old_block' && Math.max(own.chainFrom, other.chainFrom) <= block)
+    return true
 
   // For the lookup of a transaction, ignore a difference of a few blocks. A replica whose last status is a
   // block old seems to have one block more, so each poll for a receipt could otherwise visit every such

@@ -121,15 +121,15 @@ export class HistoryCluster {
 
   /** Waits for a condition, and shows the logs if it does not come true. */
   async until(what: string, isTrue: () => Promise<boolean> | boolean, waitMs = WAIT_MS): Promise<void> {
-    await waitFor(what, waitMs, async () => (await isTrue()) || undefined).catch((error) =>
-      this.fail(error),
-    )
+    await waitFor(what, waitMs, async () => (await isTrue()) || undefined).catch((error) => this.fail(error))
   }
 
   /** Fails with an error, the cluster's status and the ends of its logs. */
   async fail(error: Error): Promise<never> {
     const all = [...this.others, ...this.replicas.values().map(({ process }) => process)]
-    assert.fail([error, error.cause, await this.status(), ...all.map(({ log }) => log.slice(-3_000))].join('\n---\n'))
+    assert.fail(
+      [error, error.cause, await this.status(), ...all.map(({ log }) => log.slice(-3_000))].join('\n---\n'),
+    )
   }
 
   async stop(): Promise<void> {

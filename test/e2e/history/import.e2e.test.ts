@@ -10,7 +10,7 @@ import { result, resultsOf, rpcCall } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { sized } from '#test/support/size.ts'
 import { type HistoryChain, PATH_ARCHIVE, type Read } from './chain.ts'
-import { assertResults, openHistory, stateFrom, syncFrom } from './cluster.ts'
+import { assertResults, openHistory, stateFrom, syncFrom, WAIT_MS } from './cluster.ts'
 
 const BLOCKS = sized(300, 2_000)
 const READS = sized(1_500, 20_000)
@@ -91,7 +91,7 @@ test(
     await cluster.start(node.http)
     await cluster.addReplica('r1', ...ALL, ...(await syncFrom(chain.net.nodes[0] as GethNode)))
     await chain.grow(8)
-    await cluster.untilStateFrom(0)
+    await cluster.untilStateFrom(0, cluster.url, 4 * WAIT_MS) // a debug build of reth is slow
 
     // Take storage from geth, because reth 2.12 still returns the slots of a contract that it saw destroyed.
     const reads = drawReads(chain, 'reads')
