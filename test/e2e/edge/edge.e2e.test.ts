@@ -126,7 +126,12 @@ test('an edge gateway in front of partial replicas', {
     await served()
     const calls = await callsOf(chain)
     const [expected, got] = await Promise.all(
-      [whole.url, edge.admin].map(async (url) => (await post(url, calls)).json()),
+      // `drover_status` lists the replicas, which differ.
+      [whole.url, edge.admin].map(async (url) =>
+        JSON.parse(await (await post(url, calls)).text(), (key, value) =>
+          key === 'replicas' ? undefined : value,
+        ),
+      ),
     )
     assert.deepEqual(got, expected)
     assert.ok(JSON.stringify(got).split('"result":').length > 50)

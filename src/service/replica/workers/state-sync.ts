@@ -84,10 +84,6 @@ await runThread('state-sync', async ({ scope, onCommand }) => {
     clock: createClock(),
     random: createRandom(),
     openStore: openStoreOnce,
-    dialer: createPeerDialer(
-      loadOrCreateNodeKey(join(options.dataPath, 'node.key'), loggerFor(options.id, options)),
-      () => new KeccakStream(),
-    ),
     found: subscribeToPeers(options.found, scope),
     transport: transportFor(options),
     peers: createThreadPeers(createClock(), scope),
@@ -107,10 +103,15 @@ await runThread('state-sync', async ({ scope, onCommand }) => {
     ...startBlockExchange(options, { ...deps, ...exchange, backfillPort }, scope),
     ...startKeeper(options, { ...deps, ...exchange, historyPort }, scope),
   }
+  const openDialer = () =>
+    createPeerDialer(
+      loadOrCreateNodeKey(join(options.dataPath, 'node.key'), deps.log),
+      () => new KeccakStream(),
+    )
   const serve = copy
     ? startStateSync(
         { ...options, secret: resolveSecret(options) },
-        { ...deps, copy, startChunkFetcher, blockHandlers },
+        { ...deps, copy, dialer: openDialer(), startChunkFetcher, blockHandlers },
         scope,
       )
     : createStateResponder({ ...blockHandlers, headPoint: () => withView(exchange, headPoint) })
