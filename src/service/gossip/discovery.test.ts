@@ -133,13 +133,13 @@ test('joinAsReplica discovers snapshots unless an option selects the source of t
   for (const open of [
     {},
     withGenesis,
+    { horizon: { kind: 'all' } },
     { snapshots: ['s3://b'] },
     { snapshots: ['s3://b', 'gossip'], stateMode: 'from-node' },
   ])
     assert.deepEqual(await snapshotServersWith(open, 9), ['b:8556'])
   for (const decided of [
     { stateFrom: ['x:2'] },
-    { horizon: { kind: 'all' } },
     { serve: 'index' },
     { snapshots: ['gossip'], stateMode: 'on-demand' },
   ])

@@ -10,6 +10,7 @@ import {
   Contract,
   ContractFactory,
   type JsonRpcApiProvider,
+  type Filter,
   JsonRpcProvider,
   NonceManager,
   Wallet,
@@ -65,6 +66,16 @@ async function withCluster(run: (url: string, anvil: Anvil) => Promise<void>): P
   }
 }
 
+/**
+ * ethers reads a new watcher's first block apart from the blocks that it polls. On a slow machine that may be ahead of
+ * them, and it then asks for a range that ends before it begins, which geth refuses too.
+ */
+class PollingProvider extends JsonRpcProvider {
+  override getLogs(filter: Filter) {
+    return Number(filter.fromBlock) > Number(filter.toBlock) ? Promise.resolve([]) : super.getLogs(filter)
+  }
+}
+
 test('viem and ethers work through the gateway', {
   ...needs('anvil'),
   timeout: scaled(1_200_000),
@@ -82,7 +93,7 @@ test('viem and ethers work through the gateway', {
     const uncached = { cacheTimeout: -1 }
     const polling = { ...uncached, staticNetwork: true, polling: true, pollingInterval: 50 }
     await t.test(`ethers over HTTP: ${what}`, () =>
-      useEthers(new JsonRpcProvider(url, DEV_CHAIN_ID, polling), { mayRepeat: true }),
+      useEthers(new PollingProvider(url, DEV_CHAIN_ID, polling), { mayRepeat: true }),
     )
     await t.test(`ethers over HTTP with a filter, its default: ${what}`, () =>
       useEthers(new JsonRpcProvider(url, DEV_CHAIN_ID, { ...polling, polling: false })),

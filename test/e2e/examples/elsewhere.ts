@@ -12,6 +12,7 @@ export const EXAMPLES_ELSEWHERE: readonly Elsewhere[] = [
   // Other nodes.
   { command: /\/var\/lib\/bsc\//, test: 'test/e2e/chains/bsc.e2e.test.ts' },
   { command: /^geth --/, test: 'test/e2e/chains/geth-dev.e2e.test.ts' },
+  { command: /^drover state import history$/, test: 'test/e2e/history/upgrade.e2e.test.ts' },
   // This test makes the dump with reth if DROVER_RETH is set.
   { source: /state-dump\.md/, command: /^(?!.*drover)/, test: 'test/e2e/geth/state-sources.e2e.test.ts' },
 

@@ -414,7 +414,7 @@ test('a feed cannot be joined at a snapshot from before a gap or from another fe
 })
 
 test('a snapshot with another schema is rejected with a specific Fault', () => {
-  for (const schema of [1, 3]) {
+  for (const schema of [1, 4]) {
     const { id, bytes } = encodeManifest({ schema })
     assert.throws(() => decodeManifest(id, bytes), { code: 'snapshot/schema' })
   }
