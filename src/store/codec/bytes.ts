@@ -130,6 +130,12 @@ export class ByteReader {
     return (BigInt(this.u32()) << 32n) | BigInt(this.u32())
   }
 
+  /** Moves past some bytes, and returns the position of the first. */
+  skip(length: number): number {
+    this.#at += length
+    return this.#at - length
+  }
+
   varint(): number {
     for (let value = 0, weight = 1; ; weight *= 0x80) {
       const byte = this.u8()

@@ -50,6 +50,7 @@ class Sealing {
   readonly twin = openStore(memoryKeyValue(), { compress: noCompression })
   store = this.open()
   chain: Chain = []
+  hasHashedFrames = false
 
   constructor() {
     for (const store of [this.store, this.twin])
@@ -87,12 +88,15 @@ class Sealing {
 
       const rows = mergeSegmentRows(inputs.map((one) => rowsOfSegment(one, files.repository)))
       const merged = await putSealedSegment(mergedDraft(inputs), rows, { ...files, slices })
-      assert.deepEqual(merged, await this.seal(this.twin, merged.first, merged.last.number))
+      // A store may learn a deleted slot's plain key after it has sealed that slot by its hash.
+      if (!this.hasHashedFrames)
+        assert.deepEqual(merged, await this.seal(this.twin, merged.first, merged.last.number))
       this.publish(this.chain.toSpliced(each.at, inputs.length, merged))
     } else if (each.kind === 'pruneRows') {
       if (this.chain.length > 0)
         model.commit(store, (writer) => writer.pruneSealedRows(this.top - each.keep, 3))
     } else if (!each.kind.startsWith('undo') || this.head > this.top) {
+      this.hasHashedFrames ||= each.kind === 'apply' && !each.hasPreimages
       model.run(store, each)
       this.twinModel.run(this.twin, each)
     }
@@ -122,10 +126,10 @@ class Sealing {
 const steps = fc.array(step, { minLength: 10, maxLength: 45, size: 'max' })
 
 test('state and changes match the model before and after sealing, and a merged segment equals a sealed one', async () => {
-  const property = fc.asyncProperty(steps, async (all) => {
+  const property = fc.asyncProperty(steps, fc.boolean(), async (all, isPlain) => {
     const sealing = new Sealing()
     for (const each of all) {
-      await sealing.run(each)
+      await sealing.run(isPlain && each.kind === 'apply' ? { ...each, hasPreimages: true } : each)
       sealing.compare()
     }
   })

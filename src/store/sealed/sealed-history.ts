@@ -73,15 +73,14 @@ export class SealedHistory {
       if (last.number < from) continue
 
       putU32(probe, key.length, from)
-      const versions = reader.versionsTo(probe, from)
-      const found = versions.at(-1)
+      const found = reader.seek(probe, from)
       const clearedAt = unknown > 0 && tagged[0] === Tag.slot ? clearedUnseenAt(reader, key, from) : undefined
       if (clearedAt !== undefined && clearedAt < (found?.block ?? Number.POSITIVE_INFINITY))
         return { clearedAt }
       if (found !== undefined) {
-        if (unknown === 0) this.lastRange.first = versions.at(-2)?.block ?? number
+        if (unknown === 0 && found.previousBlock >= 0) this.lastRange.first = found.previousBlock
         this.lastRange.last = found.block - 1
-        return found.value
+        return found.value()
       }
       from = last.number + 1
     }
@@ -195,6 +194,6 @@ function clearedUnseenAt(reader: SegmentReader, slotKey: Uint8Array, from: numbe
   const key = keyOfKind(slotKey.subarray(0, HASH_BYTES), Kind.cleared)
 
   // Only the first clearing counts, because a complete one has a version of every slot that was not zero.
-  const first = reader.find(key, from)
-  return first && (first.value[0] as number) & Cleared.incomplete ? first.block : undefined
+  const first = reader.seek(atBlock(key, from), from)
+  return first && (first.value()[0] as number) & Cleared.incomplete ? first.block : undefined
 }

@@ -128,7 +128,7 @@ export async function* mergeSegmentRows(streams: readonly SortedRows[]): SortedR
   let group: Row[] = []
   const endGroup = (out: Row[]): void => {
     if (group.length === 1) out.push(group[0] as Row)
-    else if (group.length > 1) encodeTimeline(joinTimelines(group.map((row) => decodeTimeline(row))), out)
+    else if (group.length > 1) encodeTimeline(joinTimelines(group.map(decodeTimeline)), out)
     group = []
   }
 

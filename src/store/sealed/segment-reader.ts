@@ -13,7 +13,7 @@ import {
   isSameTimeline,
   startsWith,
   type Timeline,
-  type Version,
+  VersionCursor,
 } from './timeline.ts'
 
 /** Appended to a key, it sorts after all keys that begin with that one. */
@@ -37,18 +37,15 @@ export class SegmentReader {
   }
 
   /**
-   * Returns a key's first version at or after a block, and some of those before it. Empty if there is no such version.
+   * Returns a cursor at a key's first version at or after a block, or undefined if it has none.
    *
    * @param probe the key and the block, from `atBlock`
    */
-  versionsTo(probe: Uint8Array, block: number): readonly Version[] {
+  seek(probe: Uint8Array, block: number): VersionCursor | undefined {
     const row = this.#findRow(probe)
-    return row ? decodeTimeline(row, block).versions : []
-  }
-
-  /** Returns a key's first version at or after a block, or undefined if it has none. */
-  find(key: Uint8Array, block: number): Version | undefined {
-    return this.versionsTo(atBlock(key, block), block).at(-1)
+    const cursor = row && new VersionCursor(row)
+    while (cursor?.next()) if (cursor.block >= block) return cursor
+    return undefined
   }
 
   /** Returns a key's next few versions from a block on, or undefined if it has none. */
@@ -62,7 +59,7 @@ export class SegmentReader {
 
   /** Returns the value of a constant. */
   constant(key: Uint8Array): Uint8Array | undefined {
-    return this.find(key, 0)?.value
+    return this.seek(atBlock(key, 0), 0)?.value()
   }
 
   /** Yields the rows from a key on. */

@@ -153,22 +153,67 @@ export function encodeTimeline({ key, plain, versions }: Timeline, rows: Row[]):
   }
 }
 
-/** Decodes one row, up to its first version at or after the block `until`. The result may share memory with it. */
-export function decodeTimeline({ key, value: bytes }: Row, until = Number.POSITIVE_INFINITY): Timeline {
-  const from = new ByteReader(bytes)
-  const plainLength = from.u8() - 1
-  const plain = plainLength < 0 ? undefined : from.raw(plainLength)
-
+/** Decodes one row. The result may share memory with it. */
+export function decodeTimeline(row: Row): Timeline {
+  const cursor = new VersionCursor(row)
   const versions: Version[] = []
-  for (let before: Version | undefined; !from.ended && (before?.block ?? -1) < until; versions.push(before)) {
-    const distance = from.varint()
-    const block = before === undefined ? lastBlockOf(key) - distance : before.block + distance
-    const header = from.varint()
-    const shared = header % 2 === 0 ? undefined : (before as Version).value.subarray(0, from.varint())
-    const rest = from.raw(header >>> 1)
-    before = { block, value: shared === undefined ? rest : concatBytes(shared, rest) }
+  while (cursor.next()) versions.push({ block: cursor.block, value: cursor.value() })
+  return { key: row.key.subarray(0, -VERSION_BYTES), plain: cursor.plain(), versions }
+}
+
+/** Steps through the versions of a row, and builds only the values that are asked for. */
+export class VersionCursor {
+  /** The blocks of the current version and of the one before it, or -1. */
+  block = -1
+  previousBlock = -1
+
+  readonly #bytes: Uint8Array
+  readonly #from: ByteReader
+  readonly #lastBlock: number
+  /** For each version so far: the length of its shared prefix, and where the rest begins and ends. */
+  readonly #parts: number[] = []
+
+  constructor({ key, value }: Row) {
+    this.#bytes = value
+    this.#from = new ByteReader(value, Math.max(1, value[0] as number))
+    this.#lastBlock = lastBlockOf(key)
   }
-  return { key: key.subarray(0, -VERSION_BYTES), plain, versions }
+
+  plain(): Uint8Array | undefined {
+    return this.#bytes[0] === 0 ? undefined : this.#bytes.subarray(1, this.#bytes[0])
+  }
+
+  /** Moves to the next version. Returns false at the end of the row. */
+  next(): boolean {
+    const from = this.#from
+    if (from.ended) return false
+
+    const distance = from.varint()
+    this.previousBlock = this.block
+    this.block = this.block < 0 ? this.#lastBlock - distance : this.block + distance
+
+    const header = from.varint()
+    const shared = header % 2 === 0 ? 0 : from.varint()
+    const start = from.skip(header >>> 1)
+    this.#parts.push(shared, start, start + (header >>> 1))
+    return true
+  }
+
+  value(): Uint8Array {
+    const parts = this.#parts
+    let at = parts.length - 3
+    let missing = parts[at] as number
+    const rest = this.#bytes.subarray(parts[at + 1], parts[at + 2])
+    if (missing === 0) return rest
+
+    // Fill the shared prefix from its end, out of ever older versions.
+    const value = new Uint8Array(missing + rest.length)
+    value.set(rest, missing)
+    for (at -= 3; missing > 0; at -= 3)
+      for (const shared = parts[at] as number; missing > shared; missing--)
+        value[missing - 1] = this.#bytes[(parts[at + 1] as number) + missing - 1 - shared] as number
+    return value
+  }
 }
 
 /** Reports whether two row keys belong to the same timeline. */

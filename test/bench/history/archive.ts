@@ -25,6 +25,8 @@ import type { Part } from './sealing.ts'
 
 /** The newest blocks, which geth has not moved into its history, and a replica reads from its store. */
 const RECENT_BLOCKS = 128
+/** Enough for about 20,000 calls, as in the benchmark `workload`. */
+const WARM_UP_CPU_MS = 20_000
 const UNITS: Readonly<Record<string, number>> = { B: 1, KiB: 2 ** 10, MiB: 2 ** 20, GiB: 2 ** 30 }
 
 export const measureArchive: Part = async ({ quick, rounds, log }) => {
@@ -62,13 +64,20 @@ export const measureArchive: Part = async ({ quick, rounds, log }) => {
     { server: 'gateway', url: cluster.url, pids: [cluster.others.at(-1)?.pid as number, pid] },
   ]
   const prng = createPrng('old calls')
-  const draw = (): string[] =>
-    drawCalls(1, { prng, targets: chain.builder.world }).map((call) =>
-      bodyOf(['eth_call', call, toHex(prng.between(firstBlock, oldBlocks - 1))]),
-    )
-  await sendUntilWarm(servers, draw, 6_000)
+  const drawAt = (block: () => string): string[] =>
+    drawCalls(1, { prng, targets: chain.builder.world }).map((call) => bodyOf(['eth_call', call, block()]))
+  const draw = (): string[] => drawAt(() => toHex(prng.between(firstBlock, oldBlocks - 1)))
+  await sendUntilWarm(servers, draw, WARM_UP_CPU_MS)
   const plan = { what: 'old calls', rounds, warmUpRounds: 0, turnsPerRound: 2, connections: 8, draw }
-  const calls = (await measureCpu(servers, plan)).map(({ row }) => row)
+  const atHead = {
+    ...plan,
+    what: 'the same at the head',
+    warmUpRounds: 1,
+    draw: () => drawAt(() => 'latest'),
+  }
+  const calls = [...(await measureCpu(servers, plan)), ...(await measureCpu(servers, atHead))].map(
+    ({ row }) => row,
+  )
 
   await untilIdle([pid])
   const catalog = new Catalog(openSealedChunks({ dataPath: replica.dir }), createClock())
