@@ -49,7 +49,11 @@ const BY_HAND: Scenario = {
     { run: /^drover snapshot restore --/, prints: /restored snapshot/ },
     { start: /^drover snapshot retain --/, prints: /restored and verified.*trimmed \d+ records/s },
     { run: /^drover plan --gateway/, prints: /--mttr .* measured\n--clusters .* measured/ },
-    { run: /^(sudo -u drover )?drover state import --datadir/, prints: /already has the full state/ },
+    { prepare: 'mkdir -p dump' },
+    {
+      run: /^(sudo -u drover )?drover state import --datadir/,
+      prints: /already has the full state|may now import/,
+    },
 
     {
       background:
@@ -115,6 +119,7 @@ const CLUSTER_FILE: Scenario = {
 
     { run: /^sudo -u drover drover snapshot create$/, prints: /created and verified snapshot/ },
     { run: /^drover snapshot prune --drop-generation/ },
+    { prepare: 'mkdir -p dump' },
     { run: /^sudo -u drover drover state import \S+$/, prints: /already has the full state/ },
 
     { prepare: `echo ${NEWEST_SNAPSHOT()} >id` },

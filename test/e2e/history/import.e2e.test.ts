@@ -103,7 +103,7 @@ test(
 
     // No rules are known for this chain, so a call still needs the node.
     const { error } = await rpcCall(cluster.url, 'eth_call', [{ data: '0x00' }, '0x64'])
-    assert.match(error?.message ?? '', /no trusted rules|node/)
+    assert.match(error?.message ?? '', /no master is available|node/)
   },
 )
 

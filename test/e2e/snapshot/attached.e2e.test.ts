@@ -264,8 +264,9 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
   await t.test(
     'a snapshot of only the changes has the state root, and the feed is kept from the last check',
     async () => {
-      const list = async (): Promise<(Manifest & { isChecked: boolean })[]> =>
-        JSON.parse(await drover('snapshot', 'list', '--json', ...snapshotFlags)).snapshots
+      const list = async (): Promise<
+        (Pick<Manifest, 'id' | 'position'> & { isChecked: boolean; layers: number })[]
+      > => JSON.parse(await drover('snapshot', 'list', '--json', ...snapshotFlags)).snapshots
 
       // If the first snapshot merges the layers into a new base, the second is a layer on that.
       for (let attempt = 0; attempt < 2; attempt++) {
@@ -274,7 +275,7 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
         await assertAsTwin(r2.url, rig)
         await create('r2', '--keep', '2')
         assert.match(created, /created and verified/)
-        if ((await list())[0]?.layers.length !== 1) break
+        if ((await list())[0]?.layers !== 0) break
       }
 
       // Release 0.4.0 would have published this snapshot without the full check.

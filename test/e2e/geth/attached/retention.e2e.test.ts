@@ -34,6 +34,8 @@ import { subscribe } from '#test/support/subscriber.ts'
 const WINDOW = sized(128, 640)
 /** A window of these outweighs the space that a store reserves. */
 const DATA_BYTES = sized(16_000, 4_000)
+/** So that the window lasts the hour that a duration must. */
+const BLOCK_SECONDS = 30
 const GROWTH_MAX = 1.2
 const RESUME_BLOCKS_MAX = subscriptionLimits.replayBlocksMax.value
 const WAIT_MS = 120_000
@@ -62,6 +64,7 @@ test('disk use levels off, and reads across the boundary equal geth', {
   const geth = await net.addNode({ kind: 'ordinary' })
   /** Entry `n` is block `n + 1`. */
   const chain: { readonly hash: Hex; readonly transaction: Hex }[] = []
+  const startTime = Math.floor(Date.now() / 1_000) - 500_000
   const mine = async (): Promise<void> => {
     const raw = await wallet.sign({
       to: LOGGER,
@@ -69,7 +72,12 @@ test('disk use levels off, and reads across the boundary equal geth', {
       gas: 2_000_000n,
     })
     const finalized = chain.at(-1)?.hash
-    const { hash } = await net.produce({ txs: [raw], safe: finalized, finalized })
+    const { hash } = await net.produce({
+      txs: [raw],
+      safe: finalized,
+      finalized,
+      timestamp: startTime + BLOCK_SECONDS * chain.length,
+    })
     chain.push({ hash, transaction: keccak256(raw) })
   }
   for (let i = 0; i < 4; i++) await mine()
@@ -90,9 +98,9 @@ test('disk use levels off, and reads across the boundary equal geth', {
   const port = await freePort()
   const gateway = `http://127.0.0.1:${port}`
   const [r1, r2] = await Promise.all([
-    // One keeps its synced state, and the other rebases onto each snapshot. Blocks are 12 s apart.
+    // One keeps its synced state, and the other rebases onto each snapshot.
     replica('r1', '--block-history', `${WINDOW}`, '--state=sync'),
-    replica('r2', '--block-history', `${12 * WINDOW}s`, ...snapshots),
+    replica('r2', '--block-history', `${BLOCK_SECONDS * WINDOW}s`, ...snapshots),
     start(
       'control',
       'serve',
