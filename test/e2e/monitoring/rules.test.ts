@@ -307,6 +307,7 @@ test('every cause of an alert is a condition of that alert, or has a situation a
 /** Conditions whose alert reads another metric than the gauge of the conditions. */
 const OTHER_METRICS: Partial<Record<ConditionCode, string>> = {
   'memory/low': 'drover_memory_pressure',
+  'evm/sandboxed': 'drover_evm_sandboxed',
   'master/block-rejected': 'drover_master_blocks_rejected_total',
 }
 
