@@ -40,17 +40,12 @@ export function mayHaveMore(
   if (link.group === lacking.group || feedOf(link.member) !== feedOf(lacking.member)) return false
   if (!covers(own.holds, part)) return true
 
-  // A replica may lack what its status claims: it has copied that since it replied, its trie's history is shorter, or a
-  // chunk is damaged.
-  const isClaimedByBoth = (number: number): boolean =>
-    other.isWhole && Math.max(own.historyFrom, other.historyFrom) <= number
-
   // A method with `revertsReorgs` may read a branch that a reorg has removed, which any replica may have. If
-  // the call has failed for old state, however, it needs a longer state history, and for an old block the
-  // usual rules below apply.
+  // the call has failed for old state, however, it needs a longer state history or an intact copy of the
+  // same, and for an old block the usual rules below apply.
   if (hasTrait(method, 'revertsReorgs') && reason !== 'old_block') {
-    if (reason === 'old_state') return other.historyFrom < own.historyFrom || isClaimedByBoth(own.historyFrom)
-    return true
+    const hasAsMuch = other.isWhole && other.historyFrom === own.historyFrom
+    return reason !== 'old_state' || other.historyFrom < own.historyFrom || hasAsMuch
   }
 
   // No replica has more for a read of `pending`, or for a call that reads no stored block.
@@ -59,11 +54,7 @@ export function mayHaveMore(
 
   // Ignore the block of a fee history, because that is the newest block that it reads, and not the oldest.
   const block = method === 'eth_feeHistory' ? undefined : need.blocks[0]?.number
-  const lackedState =
-    reason === 'old_state' || reason === 'missing_state' || (reason === 'old_block' && part === 'state')
-  if (block !== undefined && lackedState && isClaimedByBoth(block)) return true
-  if (block !== undefined && reason === 'old_block' && Math.max(own.chainFrom, other.chainFrom) <= block)
-    return true
+  if (block !== undefined && isClaimedByBoth(other, own, { reason, part, block })) return true
 
   // For the lookup of a transaction, ignore a difference of a few blocks. A replica whose last status is a
   // block old seems to have one block more, so each poll for a receipt could otherwise visit every such
@@ -73,6 +64,21 @@ export function mayHaveMore(
 }
 
 type Coverage = ReturnType<typeof coverageOf>
+
+/**
+ * Returns true if both replicas claim to have what one has lacked at a block. That one has copied it since it replied, its
+ * trie's history is shorter, or a chunk is damaged.
+ */
+function isClaimedByBoth(
+  other: Coverage,
+  own: Coverage,
+  { reason, part, block }: { reason: ForwardReason | undefined; part: NeededPart; block: number },
+): boolean {
+  if (reason === 'old_block' && part !== 'state') return Math.max(own.chainFrom, other.chainFrom) <= block
+
+  const lackedState = reason === 'old_state' || reason === 'missing_state' || reason === 'old_block'
+  return lackedState && other.isWhole && Math.max(own.historyFrom, other.historyFrom) <= block
+}
 
 /**
  * Returns true if `other` has blocks or state that `own` lacks. If the call's `block` is known, `other` must
