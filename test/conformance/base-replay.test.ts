@@ -46,6 +46,8 @@ for (const { via, release, source } of CASES)
       for (let i = 0; i < MISSED_BLOCKS; i++) replay.advance()
 
       const { findings }: { findings: Finding[] } = JSON.parse((await runDoctor(server.url)).output)
+      // To estimate an import of history, `doctor` asks for old blocks' outcomes, which the recordings lack.
+      replay.gaps.delete('reth_getBlockExecutionOutcome')
       const findingOn = (topic: string) => JSON.stringify(findings.find((one) => one.topic === topic))
       // The nearest rules reproduce that block of 1.8.
       const ofDoctor = release === '1.8' ? 'witness' : 'keys'
