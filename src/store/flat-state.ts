@@ -75,7 +75,7 @@ export interface StatePosition extends Pick<Status, 'lastClearedAt'> {
 export interface FlatStateView extends StateView {
   /** Returns the tagged key of the last account or slot that was read. It is valid until the next read of any view. */
   lastKey(kind: 'account' | 'slot'): Uint8Array
-  /** Returns blocks after which that key has the same value, if sealed history has shown them. Valid as long. */
+  /** Returns blocks after which that key has the same value, if sealed history has shown them. The next read overwrites them. */
   lastRange(): SealedHistory['lastRange'] | undefined
 }
 

@@ -6,7 +6,7 @@
 import type { Logger } from '#base/io/logger.ts'
 import { TimeSlices } from '#base/io/time-slices.ts'
 import type { SealedSegment } from '#store/chunks/manifest.ts'
-import { type Chain, isInGapOf } from '#store/sealed/segment.ts'
+import { type Chain, hashesOf, isInGapOf } from '#store/sealed/segment.ts'
 import type { Catalog } from './catalog.ts'
 import { hasRightRoot, type OldStateDeps } from './check-root.ts'
 import type { Copier } from './copier.ts'
@@ -153,10 +153,6 @@ export class Auditor {
     }
     return replaceable.length > 0
   }
-}
-
-function hashesOf(segments: Chain): string {
-  return segments.map(({ index }) => index.hash).join()
 }
 
 /** Reports whether a source's segment has the blocks of an own one, and is more complete or contradicts it. */

@@ -14,6 +14,7 @@ import { chunkName, type SealedSegment } from '#store/chunks/manifest.ts'
 const FORMAT = 'segment 1'
 /** How long an unused chunk is kept, because views of earlier commits and other replicas may still read it. */
 const GRACE_MS = 10_000
+const IMPORT_PERMISSIONS = ['import', 'import-if-unopposed'] as const
 
 /**
  * Only `served` segments are read by callers and copied by peers. The others await a check of the state root: they
@@ -103,6 +104,16 @@ export class Catalog {
   async setFlag(flag: Flag, state: 'set' | 'cleared' = 'set'): Promise<void> {
     const objects = this.repository.first
     await (state === 'set' ? objects.put(`flags/${flag}`, Uint8Array.of(1)) : objects.remove(`flags/${flag}`))
+  }
+
+  /** Returns the stronger of the permissions to import, or undefined if neither is set. */
+  async importPermission(): Promise<Flag | undefined> {
+    const flags = await this.repository.first.list('flags')
+    return IMPORT_PERMISSIONS.find((flag) => flags.some(({ file }) => file === flag))
+  }
+
+  async forbidImport(): Promise<void> {
+    for (const flag of IMPORT_PERMISSIONS) await this.setFlag(flag, 'cleared')
   }
 
   async setDoubt(state: 'set' | 'cleared'): Promise<void> {

@@ -18,7 +18,15 @@ import { bytesOf, type SealedSegment } from '#store/chunks/manifest.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { readSegment } from '#store/sealed/read-segment.ts'
 import type { SealedUpdate } from '#store/sealed/sealed-marker.ts'
-import { bottomOf, type Chain, chainBelow, covers, isInGapOf, topOf } from '#store/sealed/segment.ts'
+import {
+  bottomOf,
+  type Chain,
+  chainBelow,
+  covers,
+  hashesOf,
+  isInGapOf,
+  topOf,
+} from '#store/sealed/segment.ts'
 import { type Store, type StoreWriter, withView } from '#store/store.ts'
 import type { Catalog } from './catalog.ts'
 import { readStoreFacts, type StoreFacts } from './store-facts.ts'
@@ -170,7 +178,6 @@ export class LocalHistory {
       const canonical = this.offered().filter(({ last }) => view.hashAt(last.number) === last.hash)
       const chain = facts.isUnderRepair ? [] : chainBelow(canonical, anchorOf(facts))
 
-      const hashesOf = (segments: Chain): string => segments.map(({ index }) => index.hash).join()
       const from = Math.max(facts.windowFrom, bottomOf(chain), view.chainFrom)
       const isSame = hashesOf(chain) === hashesOf(view.sealedChain()) && !(from < (view.sealed?.from ?? 0))
       if (isSame && Object.keys(this.#pending).length === 0) return undefined

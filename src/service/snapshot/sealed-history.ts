@@ -69,10 +69,9 @@ export async function proposeImport(owner: Owner): Promise<void> {
     await openCatalog(owner.dataPath).setFlag('import-if-unopposed')
 }
 
-/** @throws Fault snapshot/storage */
-export async function forbidImport({ dataPath }: Owner): Promise<void> {
-  for (const flag of ['import', 'import-if-unopposed'] as const)
-    await openCatalog(dataPath).setFlag(flag, 'cleared')
+/** Withdraws every permission to import. @throws Fault snapshot/storage */
+export function forbidImport({ dataPath }: Owner): Promise<void> {
+  return openCatalog(dataPath).forbidImport()
 }
 
 /**

@@ -39,6 +39,11 @@ export function chainBelow<T extends Segment>(segments: readonly T[], number: nu
   return chainsOf(segments).find((chain) => topOf(chain) >= number && bottomOf(chain) <= number) ?? []
 }
 
+/** Returns a text that two chains share only if they have the same segments. */
+export function hashesOf(chain: Chain): string {
+  return chain.map(({ index }) => index.hash).join()
+}
+
 /** Returns the last block of a chain that is not empty. */
 export function topOf(chain: Chain<Segment>): number {
   return (chain.at(-1) as Segment).last.number

@@ -17,7 +17,7 @@ import type { BlockHash } from '#ethereum/chain/block/block-ref.ts'
 import type { Block } from '#ethereum/chain/block/frame.ts'
 import { type ChainConfig, isActive } from '#ethereum/chain/fork/rules.ts'
 import type { CallClient } from '#replica/backfill/fetch-block.ts'
-import type { Catalog, Flag } from '#replica/history/catalog.ts'
+import type { Catalog } from '#replica/history/catalog.ts'
 import { hasRightRoot, type OldStateDeps, withOldState } from '#replica/history/check-root.ts'
 import type { Copier } from '#replica/history/copier.ts'
 import type { HistorySettings } from '#replica/history/local-history.ts'
@@ -50,7 +50,6 @@ const LOG_EVERY_MS = 30_000
 const BLOCKS_AHEAD = 16_384
 /** The generation of imported segments, which no dispute between masters can affect. */
 const NO_GENERATION = 0
-const PERMISSIONS = ['import', 'import-if-unopposed'] as const
 
 export interface ImportSettings extends HistorySettings {
   readonly isDefaultWindow: boolean
@@ -115,15 +114,12 @@ export class Importer {
   constructor(settings: ImportSettings, deps: ImporterDeps) {
     this.#settings = settings
     this.#deps = deps
-    this.#codes = new MissingCode({
-      ...deps,
-      isAllowed: async () => (await this.#permission()) !== undefined,
-    })
+    this.#codes = new MissingCode(deps)
   }
 
   /** Reports whether the window would start an import if the operator allowed it. */
   async isUnconfirmed(): Promise<boolean> {
-    return !this.#settings.isDefaultWindow && (await this.#permission()) === undefined
+    return !this.#settings.isDefaultWindow && (await this.#deps.catalog.importPermission()) === undefined
   }
 
   /** Imports one segment, or checks those that wait. Returns false if there was nothing to do. */
@@ -150,19 +146,13 @@ export class Importer {
     }
   }
 
-  async #permission(): Promise<Flag | undefined> {
-    for (const flag of PERMISSIONS)
-      if ((await this.#deps.catalog.flagSetAtMs(flag)) !== undefined) return flag
-    return undefined
-  }
-
   /**
    * Checks the permission to import. A new store has one because of its window, unless a peer with such a window has
    * none: the window then dates from before imports existed, or that peer's import has failed.
    */
   async #isAllowed(): Promise<boolean> {
     const { catalog, copier, log } = this.#deps
-    const permission = await this.#permission()
+    const permission = await catalog.importPermission()
     const isOpposed =
       permission === 'import-if-unopposed' && copier.offers?.some(({ isUnconfirmed }) => isUnconfirmed)
     if (isOpposed) await catalog.setFlag(permission, 'cleared')
@@ -425,7 +415,7 @@ export class Importer {
 
     if (this.#plan !== undefined) this.#distrusted.add(this.#plan.master)
     if (nodes.masters().every((master) => this.#distrusted.has(master))) {
-      for (const flag of PERMISSIONS) await catalog.setFlag(flag, 'cleared')
+      await catalog.forbidImport()
       this.#failure = reason
     }
     return this.#interrupt({ retryMs: SHORT_RETRY_MS, reason })

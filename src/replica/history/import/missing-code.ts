@@ -36,7 +36,6 @@ const RETRY_MS = { unable: 5_000, pruned: 600_000, searched: 86_400_000 }
 export interface MissingCodeDeps extends OldStateDeps {
   readonly catalog: Catalog
   readonly nodes: Nodes
-  readonly isAllowed: () => Promise<boolean>
 }
 
 export class MissingCode {
@@ -50,7 +49,7 @@ export class MissingCode {
 
   /** Completes one served segment. Returns false if it has changed none. */
   async step(facts: StoreFacts, signal: AbortSignal): Promise<boolean> {
-    const { catalog, local, nodes, store, openChain, isAllowed, clock } = this.#deps
+    const { catalog, local, nodes, store, openChain, clock } = this.#deps
     const chain = local.chain(facts)
     const isDue = ({ index }: SealedSegment): boolean => clock.nowMs() >= (this.#dueAtMs.get(index.hash) ?? 0)
     const segment = chain.find((one) => one.unknown > 0 && isDue(one))
@@ -60,7 +59,8 @@ export class MissingCode {
       this.#dueAtMs.set(segment.index.hash, clock.nowMs() + RETRY_MS[why])
       return false
     }
-    if (nodes.masters().length === 0 || !(await isAllowed())) return postpone('unable')
+    if (nodes.masters().length === 0 || (await catalog.importPermission()) === undefined)
+      return postpone('unable')
 
     postpone('pruned')
     const call = await firstWithState(nodes, segment.first - 1)
